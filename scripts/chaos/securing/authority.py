@@ -54,12 +54,20 @@ def trust_file(*authorities: Path) -> Path:
     return file
 
 
-def revocation_list(by: Path, *revoked: Path, padding: int = 0) -> bytes:
-    """`padding` is a number of further entries, with short serial numbers."""
+def revocation_list(
+    by: Path, *revoked: Path, padding: int = 0, number: int = 0, base: int = 0,
+) -> bytes:
+    """`padding` is a number of further entries, with short serial numbers. A delta has a `base`."""
     index, settings = by.with_suffix(".index"), by.with_suffix(".cnf")
     entry = "R\t300101000000Z\t260101000000Z,superseded\t{0:06X}\tunknown\t/CN={0}\n"
     index.write_text("".join(entry.format(0x10000 + it) for it in range(padding)))
-    settings.write_text(f"[own]\ndatabase={index}\ndefault_md=sha256\ndefault_crl_days=1\n")
+    lines = ["[own]", f"database={index}", "default_md=sha256", "default_crl_days=1"]
+    if number:
+        (counter := by.with_suffix(".number")).write_text(f"{number:02x}")
+        lines.append(f"crlnumber={counter}")
+    if base:
+        lines += ["crl_extensions=delta", "[delta]", f"2.5.29.27=critical,ASN1:INTEGER:{base}"]
+    settings.write_text("\n".join(lines))
     words = ("ca", "-config", settings, "-name=own", "-cert", by, "-keyfile", by)
     for it in revoked:
         openssl(*words, "-revoke", it, "-crl_reason=keyCompromise")

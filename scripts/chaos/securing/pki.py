@@ -1,5 +1,6 @@
 """Key stores, alternative names, revocation lists, versions and cipher suites."""
 
+import re
 import ssl
 from argparse import Namespace
 from pathlib import Path
@@ -16,6 +17,7 @@ from .authorization import http
 from .setup import audited, is_served, new_site, serving
 
 TLS_1_2, TLS_1_3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
+MANUAL = Path(__file__).parents[3] / "docs" / "pki.md"
 
 
 def certified(site: Site, identity: Path) -> Connection:
@@ -27,6 +29,17 @@ def certified(site: Site, identity: Path) -> Connection:
 def metrics_of(site: Site, node: SecureNode) -> dict[str, float]:
     login = f"admin:{site.settings['sasl.password']}"
     return dict(operations.samples(http(site, f"{node.operations}/metrics", login)[1])[0])
+
+
+def replace(file: Path, contents: bytes) -> None:
+    """A node never sees a part of the contents."""
+    (draft := file.with_suffix(".new")).write_bytes(contents)
+    draft.rename(file)
+
+
+def await_alert(site: Site, node: SecureNode, *, is_firing: bool) -> None:
+    until(lambda: bool(metrics_of(site, node)["highwater_key_reloads_failing"]) == is_firing,
+          f"the alert's state is {is_firing}")
 
 
 @in_directory
@@ -98,6 +111,133 @@ def a_revocation_list_ends_open_connections(args: Namespace, path: Path) -> None
         for name, listener, days in (("certificate", ":ca", 30), ("revocation_list", "", 1)):
             seconds = metrics[f'highwater_{name}_expiry_seconds{{listener="SECOND{listener}"}}']
             assert round(seconds / 86_400) == days, name
+
+
+@in_directory
+def an_incomplete_file_keeps_revocations(args: Namespace, path: Path) -> None:
+    site, root, file = new_site(args, path), issue(path / "root", None, CA), path / "lists"
+    clients = [issue(path / name, root) for name in ("early", "late", "kept")]
+    full = revocation_list(root, clients[0], number=2)
+    delta = revocation_list(root, clients[1], number=3, base=2)
+    file.write_bytes(full + delta)
+
+    second = site.listener("SSL", "client_auth=required", f"tls_crl_file={file}")
+    with serving(site, *second, f"tls_ca_file={root}") as node:
+        for reason, text in (("without the full", delta), ("lacks a list", full),
+                             ("cannot read", None)):
+            if text:
+                replace(file, text)
+            else:
+                file.unlink()
+            node.line(lambda it, wanted=reason: wanted in it, 15, "report the file")
+            await_alert(site, node, is_firing=True)
+            assert [is_admitted(site, it, TLS_1_3) for it in clients] == [False, False, True]
+
+        replace(file, revocation_list(root, clients[1], number=4))
+        await_alert(site, node, is_firing=False)
+        assert [is_admitted(site, it, TLS_1_3) for it in clients] == [True, False, True]
+
+
+@in_directory
+def a_removed_ca_loses_connections_and_sessions(args: Namespace, path: Path) -> None:
+    site, file = new_site(args, path), path / "lists"
+    root, partner = (issue(path / name, None, CA) for name in ("root", "partner"))
+    clients = [issue(path / "ours", root), issue(path / "theirs", partner)]
+    file.write_bytes(revocation_list(root) + revocation_list(partner))
+
+    for lists in ([], [f"tls_crl_file={file}"]):
+        trusted = trust_file(root, partner)
+        second = site.listener("SSL", "client_auth=required", f"tls_ca_file={trusted}", *lists)
+        with serving(site, *second) as node:
+            ours, theirs = (certified(site, it) for it in clients)
+            for version in (TLS_1_2, TLS_1_3):
+                context = logins.tls_context(site.authority, clients[1])
+                context.maximum_version = version
+                assert is_served(served := logins.connect(f"127.0.0.1:{site.port + 2}", context))
+                assert isinstance(served.socket, ssl.SSLSocket)
+                session = served.socket.session
+                assert not (session and (session.has_ticket or session.id)), "it can be resumed"
+
+            # Neither a broken key nor the list that is left over delays the removal.
+            if lists:
+                replace(node.files / "server.pem", b"")
+            replace(trusted, openssl("x509", "-in", root))
+            until(lambda it=theirs: not is_served(it), "the partner's connection ends", 15)
+            assert [is_admitted(site, it, TLS_1_3) for it in clients] == [True, False]
+            assert is_served(ours)
+            await_alert(site, node, is_firing=bool(lists))
+
+            # Nor does a broken trust file delay a revocation.
+            if lists:
+                replace(trusted, b"")
+                replace(file, revocation_list(root, clients[0]))
+                until(lambda it=ours: not is_served(it), "the revocation applies", 15)
+
+
+@in_directory
+def name_constraints_apply_to_both_ends(args: Namespace, path: Path) -> None:
+    site, root = new_site(args, path), issue(path / "root", None, CA)
+    upn = "otherName:1.3.6.1.4.1.311.20.2.3;UTF8:"
+    spire = issue(path / "spire", root, f"{CA}\nnameConstraints=critical,permitted;URI:bank.test,"
+                  f"excluded;email:other.test,excluded;dirName:banned,permitted;{upn}@bank.test\n"
+                  "[banned]\nCN=banned")
+    cases = {
+        "inside": ("URI:spiffe://bank.test/a,email:a@bank.test", ""),
+        "foreign": ("URI:spiffe://other.test/a", "outside the name constraints"),
+        "mail": ("email:a@other.test", "outside the name constraints"),
+        "banned": ("URI:spiffe://bank.test/a", "outside the name constraints"),
+        "windows": (f"{upn}a@bank.test", "cannot evaluate"),
+    }
+    with serving(site, *site.listener("SSL", "client_auth=required"), f"tls_ca_file={root}"):
+        for name, (names, reason) in cases.items():
+            identity = issue(path / name, spire, f"subjectAltName=IP:127.0.0.1,{names}")
+            assert is_admitted(site, identity, TLS_1_3) != bool(reason), name
+            audited(site, "login_failed" if reason else "login", name, reason)
+
+    for name, code in (("inside", 0), ("foreign", 1)):
+        keys = (f"tls_cert_file={path / name}", f"tls_key_file={path / name}")
+        (settings := path / "client").write_text(f"security.protocol=SSL\nssl.ca.location={root}")
+        with serving(site, *site.listener("SSL", *keys)):
+            done = commands.run(args.binary, "topic", "list", "-b", f"127.0.0.1:{site.port + 2}",
+                                "--command-config", settings)
+            assert done.returncode == code and cases[name][1] in done.stderr, done
+
+
+@in_directory
+def stores_need_no_mac(args: Namespace, path: Path) -> None:
+    site = new_site(args, path)
+    trusted = store(site.authority, "-nokeys", "-nomac", "-certpbe=NONE")
+    keys = store(site.certificate("admin"), "-nomac")
+
+    def attempt(*lines: str, code: int = 0) -> str:
+        site.properties.write_text("\n".join([
+            "security.protocol=SSL", f"ssl.truststore.location={trusted}",
+            f"ssl.keystore.location={keys}", f"ssl.key.password={PASSWORD}", *lines]))
+        return site.admin("user", "list", "-b", f"127.0.0.1:{site.port + 2}", code=code)
+
+    with serving(site, *site.listener("SSL", "client_auth=required"), f"tls_ca_file={trusted}"):
+        assert "admin" in attempt()
+        assert "admin" in attempt("ssl.truststore.password=changeit")
+        assert "check ssl.key.password" in attempt("ssl.key.password=wrong", code=2)
+        trusted.write_bytes(trusted.read_bytes()[:-1])
+        assert "truncated" in attempt(code=2)
+
+
+@in_directory
+def the_rule_of_the_manual_merges_nobody(args: Namespace, path: Path) -> None:
+    site, root = new_site(args, path), issue(path / "root", None, CA)
+    rule = re.findall(r"tls_principal_rules = '(.*)'", MANUAL.read_text())[0]
+    users = {
+        "/O=Bank/OU=traders/CN=pricing": "User:pricing",
+        "/O=Bank/OU=interns/CN=pricing": "User:CN=pricing,OU=interns,O=Bank",
+        "/O=Bank/OU=traders/CN=Smith, John": r"User:Smith\, John",
+        "/O=Bank/OU=traders/CN=Smith, Jane": r"User:Smith\, Jane",
+    }
+    with serving(site, *site.listener("SSL", "client_auth=required"), f"tls_ca_file={root}",
+                 f"tls_principal_rules={rule}"):
+        for subject, user in users.items():
+            certified(site, issue(path / "user", root, LEAF, "-subj", subject))
+            assert audited(site, "login", user.split()[-1])["principal"] == user
 
 
 @in_directory
