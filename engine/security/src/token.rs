@@ -205,7 +205,8 @@ impl Issuers {
             && !mutant("I43")
         {
             return Err(
-                "the name begins with an oauth_principal_prefix, which is reserved for that issuer's tokens",
+                "the name begins with an oauth_principal_prefix, which is reserved for that \
+                 issuer's tokens",
             );
         }
         Ok(())

@@ -110,7 +110,7 @@ fn is_local_fault(minor: i32, message: &str, service: &str) -> bool {
 
     match minor {
         BAD_KEY_VERSION | NO_KEY | UNKNOWN_REPLAY_CACHE_TYPE => true,
-        // The keytab lacks a host of our service. Only the message tells that from another service's ticket.
+        // Only the message tells a host that the keytab lacks from a ticket for another service.
         NOT_US => message.starts_with(&format!("Request ticket server {service}/")),
         _ if OTHER_FILE_ERRORS.contains(&minor) => true,
         _ => matches!(

@@ -8,6 +8,8 @@
 //! GSSAPI alternates between Verifying and Kerberos. A token stays in Verifying while it waits for its
 //! issuer's keys.
 
+mod verification;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -19,15 +21,15 @@ use highwater_port::{
 use highwater_security::audit::{Entry, Event};
 use highwater_security::authorizer::{NODE_PRINCIPAL, Subject};
 use highwater_security::groups::Groups;
-use highwater_security::kerberos::{self, Progress};
-use highwater_security::sasl::{Failure, LoginError, Mechanism, decode_bearer, decode_plain};
+use highwater_security::sasl::{Failure, LoginError, Mechanism, decode_plain};
 use highwater_security::scram::{Server, WRONG_PASSWORD};
-use highwater_security::token::{INVALID_TOKEN, KEY_POLL_MS, KeyWait, TokenError};
+use highwater_security::token::INVALID_TOKEN;
 use highwater_security::{ANONYMOUS, Nonces, Secret};
 use highwater_wire::sasl_authenticate::SaslAuthenticateResponse;
 use highwater_wire::sasl_handshake::SaslHandshakeResponse;
 use highwater_wire::{ApiKey, Array};
 
+use self::verification::ParkedToken;
 use crate::base::caller::{Exchange, Verified};
 use crate::base::identity::NodeSecurity;
 use crate::base::message::Message;
@@ -38,18 +40,8 @@ use crate::core::Core;
 const FAILURE_DELAY_MS: u64 = 100;
 /// Passwords and tokens of one core that wait for verification.
 const VERIFYING_MAX: usize = 1024;
-/// Tokens of one core that wait for their issuers' keys. They take no place of those that can be verified.
-const PARKED_MAX: usize = 128;
 /// The reader limits only the first login of a connection.
 const MESSAGE_BYTES_MAX: usize = 64 * 1024;
-
-/// A login that waits for the keys of its token's issuer.
-#[derive(Debug)]
-struct ParkedToken {
-    request: Request,
-    message: Secret,
-    wait: KeyWait,
-}
 
 /// The logins in progress on one core.
 #[derive(Debug)]
@@ -370,160 +362,6 @@ impl Login<'_> {
             }
         }
         self.conclude(now, verified);
-    }
-
-    fn verify_password(&mut self, verified: Verified, password: Secret) {
-        let credential = self.core.credential_or_decoy(&verified.user, None);
-        self.state.verifying += 1;
-        self.out.offload(move || {
-            let result = credential
-                .accepts(&password)
-                .then(Vec::new)
-                .ok_or(WRONG_PASSWORD.into());
-            Message::Verified(Box::new(Verified {
-                result,
-                credential: Some(credential),
-                ..verified
-            }))
-        });
-    }
-
-    fn verify_token(
-        &mut self,
-        now: Now,
-        mut verified: Verified,
-        message: Secret,
-        waited: Option<KeyWait>,
-    ) {
-        let tokens = Arc::clone(&self.core.node.security.tokens);
-        self.state.verifying += 1;
-        self.out.offload(move || {
-            let found = decode_bearer(message.expose())
-                .map_err(TokenError::from)
-                .and_then(|(id, token)| tokens.verify(&token, id.as_deref(), now.wall_ms, waited));
-            match found {
-                Ok(holder) => {
-                    verified.user = holder.user;
-                    verified.groups = holder.groups;
-                    verified.lifetime_ms = Some(holder.left_ms.min(u32::MAX.into()));
-                    verified.result = Ok(Vec::new());
-                }
-                Err(TokenError::Failed(error)) => verified.result = Err(error),
-                Err(TokenError::AwaitsKeys(wait)) => verified.awaits_keys = Some((wait, message)),
-            }
-            Message::Verified(Box::new(verified))
-        });
-    }
-
-    fn park(&mut self, now: Now, token: ParkedToken) {
-        if self.state.parked.len() >= PARKED_MAX {
-            return self.end_unchecked(
-                now,
-                token.request.connection,
-                "too many logins wait for oauth_keys",
-            );
-        }
-        self.state.parked.push(token);
-        self.state
-            .poll_at_ns
-            .get_or_insert(now.plus_ms(KEY_POLL_MS));
-    }
-
-    #[cold]
-    fn poll_parked(&mut self, now: Now) {
-        self.state.poll_at_ns = None;
-        for token in std::mem::take(&mut self.state.parked) {
-            // The client may have left in the meantime.
-            if !self.is_verifying(token.request.connection) {
-                continue;
-            }
-            if token.wait.is_due(now.wall_ms) && self.state.verifying < VERIFYING_MAX {
-                self.verify_token(
-                    now,
-                    Verified::of(token.request),
-                    token.message,
-                    Some(token.wait),
-                );
-            } else {
-                self.park(now, token);
-            }
-        }
-    }
-
-    fn verify_ticket(
-        &mut self,
-        mut verified: Verified,
-        server: Option<Box<kerberos::Server>>,
-        message: &[u8],
-    ) {
-        let service = self
-            .core
-            .node
-            .security
-            .kerberos
-            .clone()
-            .expect("the listener offers GSSAPI");
-        let message = message.to_vec();
-        self.state.verifying += 1;
-        self.out.offload(move || {
-            let server = server.map_or_else(
-                || service.acceptor.accept().map(kerberos::Server::new),
-                |it| Ok(*it),
-            );
-            verified.result = server.map_err(LoginError::Unchecked).and_then(|it| {
-                match it.receive(&message)? {
-                    Progress::Challenge(server, token) => {
-                        verified.pending = Some(server);
-                        Ok(token)
-                    }
-                    Progress::Authenticated { principal } => {
-                        verified.user = service.rules.apply(&principal)?;
-                        Ok(Vec::new())
-                    }
-                }
-            });
-            Message::Verified(Box::new(verified))
-        });
-    }
-
-    fn is_verifying(&self, id: ConnectionId) -> bool {
-        let connection = self.core.connections.get(id);
-        connection.is_some_and(|it| matches!(it.caller.exchange, Exchange::Verifying))
-    }
-
-    /// Another thread has checked a password, a token or a ticket.
-    pub fn verified(&mut self, now: Now, verified: Verified) {
-        self.state.verifying -= 1;
-        let request = verified.request;
-        if !self.is_verifying(request.connection) {
-            return;
-        }
-
-        match verified {
-            Verified {
-                awaits_keys: Some((wait, message)),
-                ..
-            } => {
-                self.park(
-                    now,
-                    ParkedToken {
-                        request,
-                        message,
-                        wait,
-                    },
-                );
-            }
-            Verified {
-                pending: Some(server),
-                result: Ok(challenge),
-                ..
-            } => {
-                self.core.caller(request.connection).exchange = Exchange::Kerberos(server);
-                self.reply(&request, Ok((&challenge, 0)));
-                self.core.resume_deferred(request.connection, self.out);
-            }
-            _ => self.conclude(now, verified),
-        }
     }
 
     /// Rejects a name that belongs to another way of logging in.
