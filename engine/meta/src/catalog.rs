@@ -76,6 +76,7 @@ fn archive_records(image: &Image) -> Vec<MetadataRecord> {
     for checkpoint in mirrors.checkpoints.values_mut() {
         checkpoint.current_ms -= checkpoint.current_ms % MIRROR_PROGRESS_MS;
     }
+    records.extend(image.delegations.records());
     records.extend(mirrors.records());
 
     for (id, attachment) in &image.tiers.attached {

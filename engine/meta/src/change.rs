@@ -11,6 +11,8 @@ use highwater_security::users::User;
 use highwater_wire::answer_text::shortened;
 use serde::{Deserialize, Serialize};
 
+use crate::config::group::{COPIES_DEAD_LETTERS, DEAD_LETTER_TOPIC};
+use crate::image::delegations::Owner;
 use crate::image::tiers::Restored;
 use crate::internal_topics::InternalTopic;
 
@@ -91,6 +93,19 @@ pub struct ConfigChange {
     pub operations: Vec<(String, ConfigOperation, Option<String>)>,
     /// Start from nothing (AlterConfigs) instead of from those in force.
     pub replace: bool,
+}
+
+impl ConfigChange {
+    /// The group whose settings for dead letters this change names.
+    #[must_use]
+    pub fn directs_dead_letters(&self) -> Option<&str> {
+        let ConfigTarget::Group(group) = &self.target else {
+            return None;
+        };
+        let mut keys = self.operations.iter().map(|(key, ..)| key);
+        keys.any(|key| key == DEAD_LETTER_TOPIC.name || key == COPIES_DEAD_LETTERS.name)
+            .then_some(group)
+    }
 }
 
 /// Records of a partition that go.
@@ -187,6 +202,8 @@ pub enum Change {
     Resume(Vec<crate::image::archive::Proposal>),
     /// Since version 5: a request about the mirror with this name.
     Mirror(String, Box<crate::mirror::Step>),
+    /// Since version 6: a change that [orders work](Change::orders_work), with the user who requested it.
+    Owned(Box<Owner>, Box<Change>),
     /// A coordinator's topic, unless it exists. Nodes send [`InternalTopic::creation`] for it.
     #[serde(skip)]
     CreateInternalTopic(&'static InternalTopic),
@@ -284,6 +301,18 @@ pub enum SecurityChange {
 }
 
 impl Change {
+    /// Whether the change may start work that has an owner.
+    #[must_use]
+    pub fn orders_work(&self) -> bool {
+        match self {
+            Change::Mirror(_, step) => matches!(**step, crate::mirror::Step::Define { .. }),
+            Change::Configure { changes, .. } => {
+                changes.iter().any(|it| it.directs_dead_letters().is_some())
+            }
+            _ => false,
+        }
+    }
+
     /// Whether the change is checked but not made.
     #[must_use]
     pub fn only_validates(&self) -> bool {
@@ -294,6 +323,7 @@ impl Change {
             | Change::Archive { validate_only, .. }
             | Change::Finalize { validate_only, .. }
             | Change::Security { validate_only, .. } => *validate_only,
+            Change::Owned(_, change) => change.only_validates(),
             _ => false,
         }
     }
@@ -304,6 +334,7 @@ impl Change {
         match self {
             Change::CreateTopics { topics, .. } => topics.len(),
             Change::DeleteTopics { topics } => topics.len(),
+            Change::Owned(_, change) => change.entries(),
             Change::Security { entries, .. } => entries.len(),
             Change::CreatePartitions { topics, .. } => topics.len(),
             Change::Configure { changes, .. } => changes.len(),

@@ -7,6 +7,7 @@
 
 mod archive;
 mod configure;
+mod delegations;
 pub mod floor;
 mod internal_topics;
 mod mirror_reports;
@@ -154,7 +155,7 @@ impl Controller {
             return Step::Idle;
         };
         let mut records = Vec::new();
-        let outcome = self.decide(&change, image, &mut records);
+        let outcome = self.decide_with_owners(&change, image, &mut records);
         if records.is_empty() || change.only_validates() {
             return Step::Answer(origin, outcome);
         }
@@ -201,6 +202,13 @@ impl Controller {
                 self.mirror(name, step, image, records)
                     .inspect_err(|_| records.clear()),
             ],
+            Change::Owned(..) => {
+                let rejection = refuse(
+                    ErrorCode::InvalidRequest,
+                    "this change cannot have an owner",
+                );
+                vec![rejection; change.entries()]
+            }
             Change::Restore(step) => vec![self.restore(step, image, records)],
             Change::Archive { command, .. } => vec![self.archive(command, image, records)],
             Change::Resume(proposals) => vec![Ok(archive::resume(proposals, image, records))],

@@ -4,6 +4,7 @@
 //! do about the change: open partitions, drop them, hand a new configuration to the store.
 
 pub mod archive;
+pub mod delegations;
 pub mod mirrors;
 mod mode;
 pub(crate) mod nodes;
@@ -134,6 +135,7 @@ pub struct Image {
     pub security: security::Security,
     pub tiers: tiers::Tiers,
     pub mirrors: mirrors::Mirrors,
+    pub delegations: delegations::Delegations,
     /// By partition, the first offset that clients have left when they deleted records.
     first_kept: BTreeMap<Partition, Offset>,
     /// The disk and address for which a node id is reserved, until that node is removed.
@@ -172,6 +174,7 @@ impl Image {
             security: security::Security::default(),
             tiers: tiers::Tiers::default(),
             mirrors: mirrors::Mirrors::default(),
+            delegations: delegations::Delegations::default(),
             first_kept: BTreeMap::new(),
             admitted: BTreeMap::new(),
             cluster: Cluster::default(),
@@ -237,6 +240,11 @@ impl Image {
             }
             MetadataRecord::Mirror(record) => self.apply_to_mirrors(record),
             MetadataRecord::Tier(record) => self.apply_to_tiers(record),
+            MetadataRecord::Delegation(record) => self.delegate(record),
+            MetadataRecord::Credential { user, .. } => {
+                self.recheck_mirrors_of(user);
+                self.security.apply(record)
+            }
             _ if record.is_of_security() => self.security.apply(record),
             _ => self.apply_to_cluster(offset, record),
         }

@@ -12,6 +12,27 @@ pub const PAGE_MAX: usize = 256;
 pub const NOTES_MAX: usize = 32;
 /// A client with this id can commit offsets only for topics that are being copied.
 pub const COPIER_ID: &str = "highwater-mirror";
+/// The client with which a promotion copies the rest.
+pub const PROMOTION_ID: &str = "highwater-promotion";
+
+/// The id of a client that works for one mirror; `kind` is [`COPIER_ID`] or [`PROMOTION_ID`]. Such a client
+/// has only those of its rights that the mirror's owner has too, so nobody gains by claiming the id.
+#[must_use]
+pub fn client_id(kind: &str, mirror: &str) -> String {
+    format!("{kind}({mirror})")
+}
+
+/// The mirror in a [`client_id`] of this kind. A truncated id gives the empty name, which no mirror has.
+#[must_use]
+pub fn named_by<'a>(kind: &str, client_id: &'a [u8]) -> Option<&'a str> {
+    let rest = client_id
+        .strip_prefix(kind.as_bytes())?
+        .strip_prefix(b"(")?;
+    let name = rest
+        .strip_suffix(b")")
+        .and_then(|name| str::from_utf8(name).ok());
+    Some(name.unwrap_or_default())
+}
 
 /// A topic of this cluster by its id, and a partition.
 pub type Key = ([u8; 16], i32);

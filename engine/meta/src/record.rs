@@ -181,6 +181,8 @@ pub enum MetadataRecord {
         role: String,
         member: String,
     },
+    /// Since version 6. It precedes the record that starts the work.
+    Delegation(Box<crate::image::delegations::Delegation>),
 }
 
 /// Bytes that `Debug` omits.

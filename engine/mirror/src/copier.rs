@@ -8,7 +8,7 @@ use futures_util::future::{AbortHandle, abortable};
 use highwater_client::ClientError;
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
-use highwater_meta::mirror::{Definition, Description, MirroredTopic, State};
+use highwater_meta::mirror::{COPIER_ID, Definition, Description, MirroredTopic, State};
 
 use crate::session::Session;
 use crate::status::Summary;
@@ -26,8 +26,9 @@ pub trait Host: 'static {
 
     fn memory_bytes(&self) -> usize;
 
-    /// A client of this node with the id `COPIER_ID`.
-    fn connect(&self) -> impl Future<Output = Result<Client<Self::Runtime>, ClientError>>;
+    /// A client of this node with this client id.
+    fn connect(&self, id: &str)
+    -> impl Future<Output = Result<Client<Self::Runtime>, ClientError>>;
 
     fn connect_source(
         &self,
@@ -55,15 +56,20 @@ impl Drop for Task {
     }
 }
 
+/// Waits until the node accepts the client.
+pub(crate) async fn connect<H: Host>(host: &H, id: &str) -> Client<H::Runtime> {
+    loop {
+        match host.connect(id).await {
+            Ok(client) => return client,
+            Err(_) => H::Runtime::sleep(H::INTERVAL).await,
+        }
+    }
+}
+
 /// It never returns.
 pub async fn run<H: Host>(host: H) {
     let (host, lane_counter) = (Rc::new(host), Rc::new(()));
-    let local = loop {
-        match host.connect().await {
-            Ok(it) => break it,
-            Err(_) => H::Runtime::sleep(H::INTERVAL).await,
-        }
-    };
+    let local = connect(&*host, COPIER_ID).await;
     let (mut sessions, mut known) = (
         BTreeMap::<String, (Rc<Session<H>>, Task)>::new(),
         Description::default(),

@@ -104,7 +104,7 @@ impl Cursor {
     }
 
     pub fn fail(&mut self, now: Now, error: &MirrorError) {
-        (self.position, self.progress.problem) = (None, error.to_string());
+        (self.position, self.progress.problem) = (None, error.for_copier());
         self.backoff_ms = if error.is_retriable() {
             (2 * self.backoff_ms).clamp(RETRY_MS, SLOW_RETRY_MS)
         } else {

@@ -15,7 +15,9 @@ use highwater_meta::mirror::{MirroredTopic, Phase, State};
 use crate::MirrorError;
 use crate::copier::{Host, interval};
 use crate::effects::deletes_with_source;
+use crate::error::is_denial;
 use crate::groups::Ends;
+use crate::security::Actor;
 use crate::session::{Duty, Session, Shared};
 use crate::sites::{CALLS_AT_ONCE, Sites, stable_range};
 use crate::topics::{original, settings_of};
@@ -41,11 +43,16 @@ pub(crate) async fn run<H: Host>(session: Rc<Session<H>>, sites: Sites<H::Runtim
         }),
         repeat(session, async |round| {
             let cursors = Vec::from_iter(session.cursors.borrow().values().cloned());
-            stream::iter(&cursors)
-                .for_each_concurrent(CALLS_AT_ONCE, |it| {
-                    follow_bounds(sites, it, round.is_multiple_of(FULL_EVERY))
-                })
+            let is_full = round.is_multiple_of(FULL_EVERY);
+            let denials: Vec<_> = stream::iter(&cursors)
+                .map(|cursor| follow_bounds(sites, cursor, is_full))
+                .buffer_unordered(CALLS_AT_ONCE)
+                .collect()
                 .await;
+            // Only a full round retries the deletions that were denied.
+            if is_full {
+                session.note(Duty::Deletions, Ok(denials.into_iter().flatten().collect()));
+            }
         }),
     )
     .await;
@@ -77,7 +84,7 @@ async fn follow_cluster<H: Host>(session: &Session<H>, sites: &Sites<H::Runtime>
         sites.follow_topics(is_full).await,
     );
     if is_full {
-        session.note(Duty::Security, sites.follow_security().await);
+        session.note(Duty::Security, sites.follow_security(Actor::Copier).await);
     }
 }
 
@@ -134,7 +141,7 @@ async fn follow_groups<H: Host>(
             follow(it)
                 .await
                 .err()
-                .map(|why| format!("group {}: {why}", it.group))
+                .map(|why| format!("group {}: {}", it.group, why.for_copier()))
         })
         .buffered(CALLS_AT_ONCE);
     while let Some(problem) = results.next().await {
@@ -144,8 +151,12 @@ async fn follow_groups<H: Host>(
 }
 
 /// Deletes what the source has deleted, and measures the lag of a partition that is not being fetched. A
-/// failure waits for the next round.
-async fn follow_bounds<R: Runtime>(sites: &Sites<R>, cursor: &Shared, is_full: bool) {
+/// failure waits for the next round. Returns a note if the deletion is denied.
+async fn follow_bounds<R: Runtime>(
+    sites: &Sites<R>,
+    cursor: &Shared,
+    is_full: bool,
+) -> Option<String> {
     let (identity, is_fetched, deleted) = {
         let it = cursor.borrow();
         (
@@ -165,14 +176,26 @@ async fn follow_bounds<R: Runtime>(sites: &Sites<R>, cursor: &Shared, is_full: b
             partition,
             before: deleted.end,
         };
-        if let Ok(is_deleted) = delete(sites, &call).await {
-            let mut cursor = cursor.borrow_mut();
-            cursor.defers_deletion = !is_deleted;
-            if is_deleted {
-                cursor.start = deleted.end;
+        let result = delete(sites, &call).await;
+        let mut cursor = cursor.borrow_mut();
+        match result {
+            Ok(is_deleted) => {
+                cursor.defers_deletion = !is_deleted;
+                if is_deleted {
+                    cursor.start = deleted.end;
+                }
             }
+            Err(error) if is_denial(&error) => {
+                cursor.defers_deletion = true;
+                return Some(format!(
+                    "topic {topic} keeps the records that the source has deleted; the mirror's owner needs \
+                     Delete and DescribeConfigs on it"
+                ));
+            }
+            Err(_) => {}
         }
     }
+    None
 }
 
 /// Returns false if the copy keeps the records for now.

@@ -34,7 +34,37 @@ fn explained(error: &ClientError) -> String {
     }
 }
 
+/// Whether the ACLs have denied a request.
+pub(crate) fn is_denial(error: &ClientError) -> bool {
+    matches!(
+        error.code(),
+        Some(
+            ErrorCode::TopicAuthorizationFailed
+                | ErrorCode::GroupAuthorizationFailed
+                | ErrorCode::ClusterAuthorizationFailed
+        )
+    )
+}
+
 impl MirrorError {
+    /// The text for work that has the owner's rights, which may be fewer than those of the reader.
+    pub(crate) fn for_copier(&self) -> String {
+        match self {
+            MirrorError::Local(
+                error @ ClientError::Broker {
+                    subject,
+                    detail,
+                    code,
+                },
+            ) if is_denial(error) => {
+                let general = "the mirror's owner lacks a right here; the node has logged which";
+                let detail = detail.as_deref().filter(|text| *text != code.message());
+                format!("{subject}: {}", detail.unwrap_or(general))
+            }
+            _ => self.to_string(),
+        }
+    }
+
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {

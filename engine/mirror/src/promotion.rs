@@ -13,6 +13,7 @@ use crate::MirrorError;
 use crate::cursor::divergence;
 use crate::description::describe;
 use crate::groups::Ends;
+use crate::security::Actor;
 use crate::sites::{
     Sites, change, change_in_pages, epoch_end, for_partitions, offset, stable_range,
 };
@@ -268,10 +269,10 @@ impl<R: Runtime> Sites<R> {
                 copied
                     .await
                     .err()
-                    .map(|why| format!("group {}: {why}", it.group)),
+                    .map(|why| format!("group {}: {}", it.group, why.for_copier())),
             );
         }
-        self.follow_security().await?;
+        self.follow_security(Actor::User).await?;
         obstacles.extend(self.changes_since(first, topics).await?);
         if chosen(&describe(&self.local, &self.mirror.name).await?, names)?.len() > topics.len() {
             obstacles.push("the source has a new topic".into());
@@ -304,6 +305,7 @@ impl<R: Runtime> Sites<R> {
             all = describe(&self.local, name).await?;
         }
         let topics = chosen(&all, names)?;
+        self.check_security().await?;
         let first = self.look(&topics).await?;
         R::sleep(quiet).await;
         obstacles.extend(self.changes_since(&first, &topics).await?);

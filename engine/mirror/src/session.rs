@@ -11,12 +11,12 @@ use highwater_client::ClientError;
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
 use highwater_meta::mirror::{
-    Checkpoint, Definition, Description, Key, Link, MirroredTopic, NOTES_MAX, Phase, Progress,
-    State, Step,
+    COPIER_ID, Checkpoint, Definition, Description, Key, Link, MirroredTopic, NOTES_MAX, Phase,
+    Progress, State, Step, client_id,
 };
 
 use crate::MirrorError;
-use crate::copier::{Host, Task, interval};
+use crate::copier::{Host, Task, connect, interval};
 use crate::cursor::{Cursor, Identity};
 use crate::sites::{CALLS_AT_ONCE, Sites, Topics, change, change_in_pages, topics_of};
 use crate::topics::{delete_retention_ms, original};
@@ -37,11 +37,13 @@ pub(crate) enum Duty {
     Settings,
     Security,
     Groups,
+    Deletions,
 }
 
 pub(crate) struct Session<H: Host> {
     pub host: Rc<H>,
     pub mirror: Definition,
+    /// Has the node's rights, so that a mirror whose owner has none can still report that.
     local: Client<H::Runtime>,
     /// Each lane of the node has a weak reference.
     pub lane_counter: Rc<()>,
@@ -98,7 +100,7 @@ impl<H: Host> Session<H> {
     }
 
     pub fn note(&self, duty: Duty, result: Result<Vec<String>, MirrorError>) {
-        let mut notes = result.unwrap_or_else(|it| vec![it.to_string()]);
+        let mut notes = result.unwrap_or_else(|it| vec![it.for_copier()]);
         notes.truncate(NOTES_MAX);
         let former = self
             .notes
@@ -243,6 +245,7 @@ impl<H: Host> Session<H> {
     /// Connects anew after each failure, which also reads the credentials again.
     async fn ask_source(
         self: &Rc<Self>,
+        as_owner: &Client<H::Runtime>,
         connected: &mut Option<(Sites<H::Runtime>, Task)>,
         topics: &[&MirroredTopic],
         round: u64,
@@ -252,7 +255,7 @@ impl<H: Host> Session<H> {
             None => {
                 let sites = Sites {
                     mirror: self.mirror.clone(),
-                    local: self.local.clone(),
+                    local: as_owner.clone(),
                     source: self
                         .host
                         .connect_source(&self.mirror)
@@ -277,11 +280,14 @@ impl<H: Host> Session<H> {
     }
 
     async fn run(self: Rc<Self>) {
+        let as_owner = connect(&*self.host, &client_id(COPIER_ID, &self.mirror.name)).await;
         let (mut connected, mut lanes) = (None, BTreeMap::new());
         for round in 0.. {
             let all = self.topics();
             let topics = Vec::from_iter(all.iter().filter(|it| it.link.phase == Phase::Copying));
-            let source = self.ask_source(&mut connected, &topics, round).await;
+            let source = self
+                .ask_source(&as_owner, &mut connected, &topics, round)
+                .await;
             self.note(
                 Duty::Source,
                 source.as_ref().map(|_| Vec::new()).map_err(Clone::clone),
@@ -289,7 +295,7 @@ impl<H: Host> Session<H> {
             self.source.replace(Rc::new(source));
             self.assign(
                 &topics,
-                &topics_of(&self.local, names(&topics))
+                &topics_of(&as_owner, names(&topics))
                     .await
                     .unwrap_or_default(),
             );

@@ -17,6 +17,7 @@ use highwater_wire::pattern::Pattern;
 
 use crate::MirrorError;
 use crate::cursor::COPY_ANEW;
+use crate::error::is_denial;
 use crate::sites::{Sites, Topics, for_partitions, offset};
 
 /// The compiled patterns of a mirror.
@@ -193,12 +194,19 @@ impl<R: Runtime> Sites<R> {
                 }
                 None => selection.has_topic(it),
             };
-            if is_due && copy.is_none() && local.contains_key(name) {
+            // An owner without rights on a topic gets the same denial whether or not it exists.
+            if is_due
+                && copy.is_none()
+                && local.contains_key(name)
+                && !settings_of(&self.local, name)
+                    .await
+                    .is_err_and(|error| is_denial(&error))
+            {
                 problems.push(format!(
                     "topic {name} is not copied, because it exists here; delete or exclude it"
                 ));
             } else if is_due && let Err(error) = self.follow_topic(it, copy).await {
-                problems.push(format!("topic {name}: {error}"));
+                problems.push(format!("topic {name}: {}", error.for_copier()));
             }
         }
         if copies.is_empty() && !source.values().any(|it| selection.has_topic(it)) {

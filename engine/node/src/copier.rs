@@ -29,9 +29,9 @@ struct ThisNode {
     running: Arc<OnceLock<Shards>>,
 }
 
-fn settings() -> ClientSettings {
+fn settings(id: &str) -> ClientSettings {
     ClientSettings {
-        client_id: COPIER_ID.into(),
+        client_id: id.into(),
         request_timeout_ms: 15_000,
         call_timeout_ms: 3000,
         ..ClientSettings::default()
@@ -86,7 +86,7 @@ impl Host for ThisNode {
         self.config.mirror_memory_mb << 20
     }
 
-    async fn connect(&self) -> Result<Client, ClientError> {
+    async fn connect(&self, id: &str) -> Result<Client, ClientError> {
         let (running, limit) = (Arc::clone(&self.running), self.config.frame_bytes_max);
         Client::connect_through(
             Box::new(move || {
@@ -98,7 +98,7 @@ impl Host for ThisNode {
                 );
                 dial(&running, node, limit).map(|it| OwnedFd::from(it).into())
             }),
-            settings(),
+            settings(id),
         )
         .await
     }
@@ -109,7 +109,7 @@ impl Host for ThisNode {
             .transpose()?;
         Client::connect_secure(
             &mirror.source,
-            settings(),
+            settings(COPIER_ID),
             Config::new(Role::Admin).apply(file.as_slice())?.security,
         )
         .await

@@ -1,6 +1,8 @@
 //! Authorizes one request. Partitions, coordinators and the controller take work only with a [`Permit`],
 //! which only this file makes, or ask here themselves.
 
+pub(crate) mod delegation;
+
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
@@ -13,6 +15,7 @@ use highwater_security::authorizer::{Mode, Subject};
 use highwater_security::scram::{Credential, Hash};
 use highwater_wire::ApiKey;
 
+use self::delegation::MirrorWork;
 use crate::base::apis::Api;
 use crate::base::caller::{Caller, Verdicts};
 use crate::base::message::Message;
@@ -155,11 +158,19 @@ impl<'a> Access<'a> {
         Some(Arc::clone(narrowed))
     }
 
+    /// `None` unless the connection works for a mirror.
+    pub(crate) fn mirror_work(self) -> Option<MirrorWork<'a>> {
+        MirrorWork::of(self.core, self.connection)
+    }
+
     /// What the ACLs say, whatever the mode.
     pub(crate) fn is_granted(self, operation: Operation, resource: (ResourceType, &str)) -> bool {
         let acls = &self.core.image.security.acls;
         self.narrowed()
             .is_some_and(|it| acls.decide(&it, operation, resource).allows())
+            && self
+                .mirror_work()
+                .is_none_or(|work| work.has_right(self.core, (operation, resource)))
     }
 
     /// For filtering a response; nothing is logged.
@@ -285,6 +296,9 @@ impl<'a> Access<'a> {
         let key = (
             &subject.principal,
             subject.host,
+            self.mirror_work()
+                .and_then(|work| work.owner)
+                .map(|owner| &owner.principal),
             self.api,
             operation,
             resource,

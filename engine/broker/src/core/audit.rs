@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::core::Core;
 use crate::core::access::Access;
+use crate::core::access::delegation::MirrorWork;
 
 /// Denied entries of one request that are logged singly, so that a user without rights cannot displace
 /// the log with one frame.
@@ -37,8 +38,11 @@ impl Author {
     pub fn of(core: &Core, id: ConnectionId, principal: &str) -> Option<Author> {
         let connection = core.connections.get(id)?;
         let client = connection.client.id.as_deref().unwrap_or_default();
+        let owner = MirrorWork::of(core, id)
+            .filter(|work| work.is_node)
+            .and_then(|work| work.owner);
         Some(Author {
-            principal: principal.to_owned(),
+            principal: owner.map_or(principal, |it| &it.principal).to_owned(),
             address: connection.peer,
             listener: match connection.caller.is_console {
                 true if principal == highwater_security::authorizer::NODE_PRINCIPAL => {

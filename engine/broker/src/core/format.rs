@@ -1,7 +1,8 @@
 //! When the data directory gets the format that earlier releases reject: before its first compacted topic,
 //! transaction, group of KIP-848, user, ACL or quota. They would serve aborted records, drop the records of
 //! such groups, and ignore the ACLs. The first share group, Streams group, mirror, role or tiered topic
-//! raises it once more, and so does the first retention floor, renewal of the bucket or attached topic.
+//! raises it once more, and so does the first retention floor, renewal of the bucket, attached topic or
+//! owner of a mirror or of dead letters.
 
 use highwater_base::CoreId;
 use highwater_base::disk::DiskError;
@@ -25,6 +26,9 @@ pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
     if matches!(record, MetadataRecord::Tier(it) if matches!(**it, TierRecord::Archive(_))) {
         return FORMAT_VERSION_ARCHIVE;
     }
+    if matches!(record, MetadataRecord::Delegation(_)) {
+        return FORMAT_VERSION_ARCHIVE;
+    }
     let needs_fourth = if let MetadataRecord::Topic { config, .. }
     | MetadataRecord::TopicConfig { config, .. } = record
     {
@@ -45,6 +49,7 @@ pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
 pub fn needed_in(image: &Image) -> u32 {
     if image.tiers.archive != Default::default()
         || !image.tiers.attached.is_empty()
+        || image.delegations.records().next().is_some()
         || image
             .topics_by_name()
             .any(|topic| is_protected(&topic.overrides))

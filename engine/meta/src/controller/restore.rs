@@ -9,6 +9,7 @@ use super::tiers::check_bucket;
 use super::{Controller, known_topic, refuse};
 use crate::change::{ChangeError, Changed, NewTopic, RestoreStep, RestoredTopic};
 use crate::config::topic;
+use crate::image::delegations::Work;
 use crate::image::mirrors::MirrorRecord;
 use crate::image::tiers::{ENABLE, Phase, Restored, TierRecord};
 use crate::image::{Image, is_internal};
@@ -252,6 +253,9 @@ fn is_restored(record: &MetadataRecord, image: &Image) -> bool {
             .is_none_or(|all| all.iter().all(|it| it.hash as i8 != *mechanism)),
         MetadataRecord::Tier(it) => {
             matches!(**it, TierRecord::Retired(_)) && image.tiers.phase == Phase::Restoring
+        }
+        MetadataRecord::Delegation(it) => {
+            it.work == Work::DeadLetters || image.tiers.phase == Phase::Restoring
         }
         MetadataRecord::Mirror(_) => image.tiers.phase == Phase::Restoring,
         _ => record.is_of_security() || matches!(record, MetadataRecord::GroupConfig { .. }),

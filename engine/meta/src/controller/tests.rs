@@ -1,4 +1,5 @@
 mod floor;
+mod owners;
 
 use highwater_base::CoreId;
 use highwater_groups::OFFSETS_TOPIC;

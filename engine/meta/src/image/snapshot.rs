@@ -18,6 +18,7 @@ impl Image {
         records.extend(
             (version > version::OLDEST).then_some(MetadataRecord::VersionFinalized { version }),
         );
+        records.extend(self.delegations.records());
         records.extend(self.group_settings.records());
         records.extend(self.security.records());
         records.extend(self.mirrors.records());

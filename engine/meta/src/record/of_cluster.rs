@@ -302,6 +302,7 @@ impl MetadataRecord {
             | MetadataRecord::Membership { .. }
             | MetadataRecord::Tier(_)
             | MetadataRecord::Mirror(_)
+            | MetadataRecord::Delegation(_)
             | MetadataRecord::Replicas { .. }
             | MetadataRecord::WrittenAt { .. }
             | MetadataRecord::RecordsDeleted { .. } => None,

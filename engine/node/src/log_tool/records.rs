@@ -286,6 +286,7 @@ fn metadata_record(record: &MetadataRecord) -> Value {
         MetadataRecord::SnapshotBegin => json!({ "kind": "snapshot_begin" }),
         MetadataRecord::WrittenAt { offset } => json!({ "kind": "written_at", "offset": offset }),
         MetadataRecord::SnapshotEnd => json!({ "kind": "snapshot_end" }),
+        MetadataRecord::Delegation(it) => json!({ "kind": "owner", "record": format!("{it:?}") }),
         MetadataRecord::Mirror(it) => json!({ "kind": "mirror", "record": format!("{it:?}") }),
         MetadataRecord::Tier(it) => json!({ "kind": "tier", "record": format!("{it:?}") }),
         MetadataRecord::GroupConfig { group, config } => {

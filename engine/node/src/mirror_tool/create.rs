@@ -26,7 +26,9 @@ pub(super) const HELP: &str = "Examples:
 
 Patterns are regular expressions for whole names. If the source has failed over from this cluster, the
 topics here keep their history, retention, tiering and groups. Records that were never copied to the source
-move to TOPIC.diverged-ID.";
+move to TOPIC.diverged-ID.
+
+The mirror works with the rights of the user who has created or last replaced it.";
 /// How long the command waits for the first result of the nodes.
 const START_MS: u64 = 15_000;
 
@@ -59,7 +61,7 @@ pub struct Arguments {
     /// Bytes per second that each node copies at most, such as 50MB.
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     rate: Option<u64>,
-    /// Also copy ACLs.
+    /// Also copy the ACLs of the mirrored topics and groups, and the members of their roles.
     #[arg(long)]
     acls: bool,
     /// Also copy quotas.

@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use clap::Args;
 use highwater_cli_base::CommandError;
-use highwater_cli_base::arguments::duration;
+use highwater_cli_base::arguments::{self, duration};
 use highwater_cli_base::confirmation::{Confirmation, some_of};
 use highwater_cli_base::deletions::Forecast;
-use highwater_cli_base::output::{counted, line, or_dash, print_either, time_of_day};
+use highwater_cli_base::output::{counted, line, or_dash, print_either, time_of_day, warn};
 use highwater_cli_base::progress::Waiting;
-use highwater_client::driver::on_tokio::Tokio;
-use highwater_meta::mirror::{MirroredTopic, State, Step};
+use highwater_client::config::Role;
+use highwater_client::driver::on_tokio::{Client, Tokio};
+use highwater_meta::mirror::{MirroredTopic, PROMOTION_ID, State, Step, client_id};
 use highwater_mirror::effects::OwnSettings;
 use highwater_mirror::promotion::{Attempt, End};
-use highwater_mirror::{Sites, change, promotion};
+use highwater_mirror::{Sites, change, promotion, status};
 use serde_json::json;
 
 use super::{Named, SourceAccess, deletions, failed, find, show};
@@ -106,6 +107,14 @@ async fn pending_deletions(sites: &Sites<Tokio>, topics: &[MirroredTopic]) -> Fo
     deletions::count(&sites.mirror, &sites.local, Some(&sites.source), topics).await
 }
 
+/// A promotion copies what the mirror's source chooses, so it must not have more rights than the owner.
+async fn connect_for_mirror(named: &Named) -> Result<Client, CommandError> {
+    let (address, file) = named.common.connect.resolve(Role::Admin)?;
+    let mut config = arguments::configure(Role::Admin, address, file.as_slice())?;
+    config.client.client_id = client_id(PROMOTION_ID, &named.name);
+    Ok(arguments::connect(&config).await?)
+}
+
 pub(super) async fn promote(
     Promote {
         arguments: it,
@@ -121,6 +130,13 @@ pub(super) async fn promote(
             "the mirror is paused; resume it first".into(),
         ));
     }
+
+    // The notes end with the mirror, and clients are about to need the ACLs that were left out.
+    if mirror.acls {
+        status::notes(&all).iter().for_each(|note| warn(note));
+    }
+
+    let client = connect_for_mirror(&it.named).await?;
     let (sites, subject) = (access.connect(&client, &mirror).await?, it.subject());
     let deletions = pending_deletions(
         &sites,

@@ -66,12 +66,8 @@ impl Host for Copier {
         self.memory_bytes
     }
 
-    async fn connect(&self) -> Result<Client<Lan>, ClientError> {
-        Client::connect(
-            &Network::address(self.machine).to_string(),
-            impatient(COPIER_ID),
-        )
-        .await
+    async fn connect(&self, id: &str) -> Result<Client<Lan>, ClientError> {
+        Client::connect(&Network::address(self.machine).to_string(), impatient(id)).await
     }
 
     async fn connect_source(&self, mirror: &Definition) -> Result<Client<Lan>, ClientError> {

@@ -18,7 +18,7 @@ use crate::core::access::Permit;
 use crate::core::freshness::may_check_users;
 use crate::core::{Core, Encoder};
 use crate::owners::balancing::loads::LoadReports;
-use crate::owners::metadata::screening::Screening;
+use crate::owners::metadata::screening::{Screening, with_owner};
 use crate::parts::context::Context;
 use crate::parts::host::Event;
 
@@ -134,6 +134,7 @@ impl Changes {
             let pending = Pending::Unconfirmed(held, encode, screening, change);
             self.send(pending, Change::DescribeQuorum, out);
         } else {
+            let change = with_owner(core.access(&held.request), change);
             self.send(Pending::Client(held, encode, screening), change, out);
         }
     }
@@ -262,7 +263,10 @@ impl Changes {
                 match reached
                     .and_then(|()| screening.confirm(cx.core.access(&held.request), &change))
                 {
-                    Ok(()) => self.send(Pending::Client(held, encode, screening), change, cx.out),
+                    Ok(()) => {
+                        let change = with_owner(cx.core.access(&held.request), change);
+                        self.send(Pending::Client(held, encode, screening), change, cx.out);
+                    }
                     Err(error) => {
                         let outcome = &vec![Err(error); change.entries()];
                         respond(cx.core, &held, encode, screening, outcome, cx.out);

@@ -200,5 +200,6 @@ fn is_idempotent(change: &Change) -> bool {
         | Change::Archive { validate_only, .. }
         | Change::Security { validate_only, .. } => *validate_only,
         Change::DeleteTopics { .. } => false,
+        Change::Owned(_, change) => is_idempotent(change),
     }
 }

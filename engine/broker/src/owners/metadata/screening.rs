@@ -1,15 +1,16 @@
 //! Authorizes a client's change of the metadata entry by entry. The controller gets only the permitted
 //! entries, and trusts the node. The node that the client asked writes the audit log.
 
+mod mirrors;
+
+use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
-use highwater_base::{ErrorCode, TopicId};
 use highwater_membership::version::ARCHIVE;
 use highwater_meta::change::{Changed, ConfigChange, ConfigTarget, SecurityChange, TopicRef};
 use highwater_meta::config::broker::Layer;
 use highwater_meta::config::group::DEAD_LETTER_TOPIC;
 use highwater_meta::config::shared::PUBLISHED;
 use highwater_meta::config::topic::RETENTION_FLOOR;
-use highwater_meta::controller::floor;
 use highwater_meta::mirror::Step;
 use highwater_meta::{Change, ChangeError, ChangeOutcome};
 use highwater_ops::access::{CUT_OFF, Freshness};
@@ -19,6 +20,7 @@ use highwater_wire::{ApiKey, NODE_MODE};
 use serde_json::{Value, json};
 
 use crate::core::Core;
+use crate::core::access::delegation::owner_for;
 use crate::core::access::{Access, Permit};
 use crate::core::audit::{Author, ChangeLog};
 use crate::core::freshness::freshness;
@@ -64,6 +66,15 @@ fn check_deletion(access: Access<'_>, topic: &TopicRef) -> Checked {
 
 /// It applies in every mode: otherwise a stranger could prepare a way in before ACLs are enforced.
 fn require_super_user(access: Access<'_>, what: &str) -> Result<(), ChangeError> {
+    // Whoever controls the source chooses what a mirror copies, even if a super user owns the mirror.
+    if access.mirror_work().is_some() && !mutant("D06") {
+        let message = format!("a mirror never changes {what}");
+        return Err(ChangeError::new(
+            ErrorCode::ClusterAuthorizationFailed,
+            message,
+        ));
+    }
+
     let acls = &access.core.image.security.acls;
     if access
         .caller()
@@ -101,8 +112,63 @@ fn vouch(access: Access<'_>, change: &mut Change) {
     }
 }
 
+/// Tells the controller who orders the work in a permitted change.
+pub(crate) fn with_owner(access: Access<'_>, change: Change) -> Change {
+    let caller = access.caller().filter(|_| change.orders_work());
+    match caller.and_then(|(_, subject)| owner_for(access.core, subject)) {
+        Some(owner) => Change::Owned(Box::new(owner), Box::new(change)),
+        None => change,
+    }
+}
+
+/// Until the cluster can store an owner, nothing would hold the work to its user's rights.
+fn check_can_own(access: Access<'_>, what: &str) -> Result<(), ChangeError> {
+    let is_limited = access.mode() == Mode::Enforce && !is_super_user(access);
+    if !is_limited || access.core.cluster_version() >= ARCHIVE {
+        return Ok(());
+    }
+    let message = format!(
+        "before cluster version {ARCHIVE}, only one of super_users may set up {what}; run `highwater \
+         cluster upgrade`"
+    );
+    Err(ChangeError::new(
+        ErrorCode::ClusterAuthorizationFailed,
+        message,
+    ))
+}
+
+/// The topics that a group will read are not known yet, so each queue checks that right itself.
+fn check_dead_letters(access: Access<'_>, change: &ConfigChange) -> Result<(), ChangeError> {
+    let Some(group) = change.directs_dead_letters() else {
+        return Ok(());
+    };
+    let named = change
+        .operations
+        .iter()
+        .filter(|(key, ..)| key == DEAD_LETTER_TOPIC.name);
+    let mut topics =
+        Vec::from_iter(named.map(|(.., topic)| topic.as_deref().unwrap_or_default().trim()));
+    if topics.is_empty() && !change.replace {
+        topics.push(access.core.image.group_text(group, &DEAD_LETTER_TOPIC));
+    }
+
+    for topic in topics.into_iter().filter(|topic| !topic.is_empty()) {
+        let explain = |code| {
+            let key = DEAD_LETTER_TOPIC.name;
+            ChangeError::new(code, format!("this requires Write on the topic of {key}"))
+        };
+        access
+            .require(Operation::Write, ResourceType::Topic, topic)
+            .map_err(explain)?;
+        check_can_own(access, "dead letters")?;
+    }
+    Ok(())
+}
+
 fn check_security(access: Access<'_>, entry: &SecurityChange) -> Checked {
     let permit = access.to_cluster().map_err(denied)?;
+    mirrors::check_has_owner(access)?;
+
     let principal = match entry {
         SecurityChange::SetUser { user, .. } => format!("User:{}", user.name),
         SecurityChange::DeleteCredentials { user, .. } => format!("User:{user}"),
@@ -130,20 +196,7 @@ fn check_configuration(access: Access<'_>, change: &ConfigChange) -> Checked {
         ConfigTarget::Topic(name) => return access.to(ResourceType::Topic, name).map_err(denied),
         ConfigTarget::Group(name) => {
             let permit = access.to(ResourceType::Group, name).map_err(denied)?;
-            for (key, _, topic) in &change.operations {
-                let topic = topic.as_deref().unwrap_or_default().trim();
-                if key == DEAD_LETTER_TOPIC.name && !topic.is_empty() {
-                    access
-                        .require(Operation::Write, ResourceType::Topic, topic)
-                        .map_err(|code| {
-                            ChangeError::new(
-                                code,
-                                format!("setting {key} requires Write on that topic"),
-                            )
-                        })?;
-                }
-            }
-            return Ok(permit);
+            return check_dead_letters(access, change).and(Ok(permit));
         }
         ConfigTarget::Broker(name) => name.parse().ok().map(Layer::Node),
     };
@@ -179,20 +232,6 @@ fn check_configuration(access: Access<'_>, change: &ConfigChange) -> Checked {
         return Err(ChangeError::new(ErrorCode::InvalidConfig, message));
     }
     Ok(permit)
-}
-
-/// A mirror's rebuild deletes a topic, and trusts the client to have saved its records.
-fn check_rebuild(access: Access<'_>, step: &Step) -> Result<(), ChangeError> {
-    if let Step::Rebuild(_, former) = step
-        && let Some(topic) = access.core.image.topic(TopicId(*former))
-        && topic.config.floor_ms > 0
-        && !is_super_user(access)
-    {
-        let problem = "so only one of super_users may rebuild it";
-        let message = floor::violation(&topic.name, topic.config.floor_ms, problem);
-        return Err(ChangeError::new(ErrorCode::PolicyViolation, message));
-    }
-    Ok(())
 }
 
 /// A request whose entries are being checked.
@@ -236,21 +275,11 @@ impl Sieve<'_> {
 
     fn mirror(mut self, name: &str, step: &Step) -> Screening {
         let access = self.access;
-        let operation = if matches!(step, Step::Describe(..)) {
-            Operation::Describe
-        } else {
-            Operation::Alter
-        };
         self.is_logged &= !step.is_routine();
         self.retain(
             &mut vec![step],
             |it| json!({"mirror": name, "step": it}),
-            |step| {
-                let permit = access
-                    .require(operation, ResourceType::Cluster, CLUSTER)
-                    .map_err(denied)?;
-                check_rebuild(access, step).and(Ok(permit))
-            },
+            |step| mirrors::check(access, name, step),
         )
     }
 
@@ -273,7 +302,9 @@ impl Screening {
 
     /// Checks the permitted entries again, if users or ACLs have changed since. They fail together.
     pub fn confirm(&self, access: Access<'_>, change: &Change) -> Result<(), ChangeError> {
-        if self.generation == generation(access.core) {
+        // The rights for a mirror's step depend on its topics too, and an owner needs its connection.
+        let depends_on_more = matches!(change, Change::Mirror(..)) || change.orders_work();
+        if self.generation == generation(access.core) && !depends_on_more {
             return Ok(());
         }
         // A deleted user's connection has no principal.
@@ -350,6 +381,7 @@ impl Screening {
             ),
             Change::ProducerIds
             | Change::Resume(_)
+            | Change::Owned(..)
             | Change::DeleteRecords { .. }
             | Change::ReportLoads { .. } => {
                 unreachable!("only the node requests {change:?}")

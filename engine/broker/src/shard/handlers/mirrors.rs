@@ -3,7 +3,7 @@
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_meta::change::{Change, ChangeError, ChangeOutcome, Changed};
-use highwater_meta::mirror::COPIER_ID;
+use highwater_meta::mirror::{COPIER_ID, named_by};
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_wire::create_topics::CreateTopicsResponse;
 
@@ -14,7 +14,8 @@ use crate::core::access::Access;
 /// Whether the request comes from the copier of a mirror.
 pub(super) fn is_copier(access: Access<'_>) -> bool {
     let connection = access.core.connections.get(access.connection);
-    connection.is_some_and(|it| it.client.id.as_deref() == Some(COPIER_ID.as_bytes()))
+    let client_id = connection.and_then(|it| it.client.id.as_deref());
+    client_id.is_some_and(|id| id == COPIER_ID.as_bytes() || named_by(COPIER_ID, id).is_some())
 }
 
 /// A copier that has not noticed a promotion or a new retention must delete no record.

@@ -8,7 +8,12 @@ use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{DeadLetter, QueueCall};
 use highwater_meta::config::group::{COPIES_DEAD_LETTERS, DEAD_LETTER_TOPIC};
+use highwater_meta::image::delegations::Work;
+use highwater_security::acl::{Operation, ResourceType};
+use highwater_security::authorizer::Mode;
 
+use crate::core::Core;
+use crate::core::access::delegation::has_rights;
 use crate::parts::queues::letters::Letters;
 use crate::parts::queues::mail::{Awaited, QueueContext};
 use crate::parts::queues::queue::{Queue, Readers};
@@ -28,6 +33,17 @@ pub(super) struct Archiving {
     pub bytes: usize,
     pub paused_until_ns: u64,
     warns_at_ns: u64,
+}
+
+impl Archiving {
+    /// Returns true once in an interval.
+    fn take_warning(&mut self, now: Now) -> bool {
+        let is_due = now.reached(self.warns_at_ns);
+        if is_due {
+            self.warns_at_ns = now.plus_ms(WARNING_INTERVAL_MS);
+        }
+        is_due
+    }
 }
 
 impl Queue {
@@ -52,6 +68,10 @@ impl Queue {
         if self.committed < self.archiving.save || !cx.now.reached(self.archiving.paused_until_ns) {
             return;
         }
+        let copies = image.group_text(&self.group, &COPIES_DEAD_LETTERS) == "true";
+        if let Err(why) = self.check_owner(cx.core, cx.now, [topic, name], copies) {
+            return self.pause_letters(cx.now, &why);
+        }
         let Some(to) = image.dead_letter_topic(name) else {
             return self.pause_letters(cx.now, "the topic is missing or compacted");
         };
@@ -66,7 +86,6 @@ impl Queue {
             written: Vec::new(),
             batch: Default::default(),
         };
-        let copies = image.group_text(&self.group, &COPIES_DEAD_LETTERS) == "true";
         letters.write_before(if copies {
             cx.core.log_start(self.log).0
         } else {
@@ -94,10 +113,49 @@ impl Queue {
         }
     }
 
+    /// Whoever directs the letters has to be able to move the records without the node's help.
+    fn check_owner(
+        &mut self,
+        core: &Core,
+        now: Now,
+        [from, to]: [&str; 2],
+        copies: bool,
+    ) -> Result<(), String> {
+        let mode = core.image.security.mode;
+        // Without an owner only the workers' rights count, which each of their requests has to pass.
+        let Some(owner) = core.image.delegations.owner(Work::DeadLetters, &self.group) else {
+            return Ok(());
+        };
+        let reading = if copies {
+            Operation::Read
+        } else {
+            Operation::Describe
+        };
+        let rights = [
+            (reading, (ResourceType::Topic, from)),
+            (Operation::Write, (ResourceType::Topic, to)),
+        ];
+        if mode == Mode::Off || has_rights(core, owner, &rights) || mutant("D10") {
+            return Ok(());
+        }
+
+        let why = format!(
+            "their owner {} was deleted, or lacks {reading:?} on {from} or Write on {to}; grant that, or \
+             set the topic again as another user",
+            owner.principal
+        );
+        if mode == Mode::Enforce {
+            return Err(why);
+        }
+        if self.archiving.take_warning(now) {
+            tracing::warn!(group = &*self.group, why, "would deny dead letters");
+        }
+        Ok(())
+    }
+
     fn pause_letters(&mut self, now: Now, why: &str) {
         self.archiving.paused_until_ns = now.plus_ms(RETRY_MS);
-        if now.reached(self.archiving.warns_at_ns) {
-            self.archiving.warns_at_ns = now.plus_ms(WARNING_INTERVAL_MS);
+        if self.archiving.take_warning(now) {
             tracing::warn!(
                 group = &*self.group,
                 why,
