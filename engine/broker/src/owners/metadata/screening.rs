@@ -169,6 +169,16 @@ fn check_security(access: Access<'_>, entry: &SecurityChange) -> Checked {
     let permit = access.to_cluster().map_err(denied)?;
     mirrors::check_has_owner(access)?;
 
+    if let SecurityChange::SetUser { user, .. } = entry
+        && let Err(why) = access.core.node.security.tokens.check_user(&user.name, "")
+    {
+        let message = format!(
+            "the user is {:?}, but {why}; choose another name",
+            user.name
+        );
+        return Err(ChangeError::new(ErrorCode::UnacceptableCredential, message));
+    }
+
     let principal = match entry {
         SecurityChange::SetUser { user, .. } => format!("User:{}", user.name),
         SecurityChange::DeleteCredentials { user, .. } => format!("User:{user}"),
