@@ -8,6 +8,7 @@
 mod archive;
 mod configure;
 mod delegations;
+mod deletion;
 pub mod floor;
 mod internal_topics;
 mod mirror_reports;
@@ -34,7 +35,7 @@ pub use self::reassign::known_partition;
 use self::reassign::{delete_records, elect_preferred, finalize, unregister};
 use super::change::{
     Assignments, Change, ChangeError, ChangeOutcome, Changed, ConfigChange, ConfigOperation,
-    ConfigTarget, Deletion, NewTopic, Origin, TopicRef,
+    ConfigTarget, Deletion, NewTopic, Origin,
 };
 use super::image::{Image, Topic, is_internal, is_topic_name, unified};
 use super::record::MetadataRecord;
@@ -212,7 +213,7 @@ impl Controller {
             Change::Restore(step) => vec![self.restore(step, image, records)],
             Change::Archive { command, .. } => vec![self.archive(command, image, records)],
             Change::Resume(proposals) => vec![Ok(archive::resume(proposals, image, records))],
-            Change::DeleteTopics { topics } => delete_topics(topics, image, records),
+            Change::DeleteTopics { topics } => deletion::delete_topics(topics, image, records),
             Change::CreatePartitions { topics, .. } => {
                 self.create_partitions(topics, false, image, records)
             }
@@ -534,52 +535,6 @@ fn known_topic<'a>(name: &str, image: &'a Image) -> Result<&'a Topic, ChangeErro
         None => refuse(
             ErrorCode::UnknownTopicOrPartition,
             format!("topic '{name}' does not exist"),
-        ),
-    }
-}
-
-fn delete_topics(
-    topics: &[TopicRef],
-    image: &Image,
-    records: &mut Vec<MetadataRecord>,
-) -> ChangeOutcome {
-    let found: Vec<Result<&Topic, ChangeError>> = topics
-        .iter()
-        .map(|reference| referenced_topic(reference, image))
-        .collect();
-    // A name and an id may mean the same topic.
-    let repeated = repeated(found.iter().flatten().map(|topic| &*topic.name));
-    found
-        .into_iter()
-        .map(|topic| {
-            let topic = topic?;
-            once(&topic.name, &repeated)?;
-            check_not_internal(&topic.name)?;
-            floor::check_deletion(topic)?;
-            records.push(MetadataRecord::TopicDeleted {
-                topic_id: topic.id.0,
-            });
-            Ok(Changed::Deleted {
-                topic_id: topic.id,
-                name: topic.name.to_string(),
-            })
-        })
-        .collect()
-}
-
-fn referenced_topic<'a>(reference: &TopicRef, image: &'a Image) -> Result<&'a Topic, ChangeError> {
-    match reference {
-        TopicRef::Name(name) => known_topic(name, image),
-        TopicRef::Id(id) => match image.topic(*id) {
-            Some(topic) => Ok(topic),
-            None => {
-                let message = format!("there is no topic with id {id}");
-                refuse(ErrorCode::UnknownTopicId, message)
-            }
-        },
-        TopicRef::Unclear => refuse(
-            ErrorCode::InvalidRequest,
-            "a topic is named either by its name or by its id",
         ),
     }
 }

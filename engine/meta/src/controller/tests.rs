@@ -5,6 +5,7 @@ use highwater_base::CoreId;
 use highwater_groups::OFFSETS_TOPIC;
 
 use super::*;
+use crate::change::TopicRef;
 use crate::config::TopicConfig;
 
 const ORIGIN: Origin = Origin {

@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use super::LogToolError;
 use super::dump::Dump;
 use super::line::{Line, bytes_value};
-use super::records::{Content, explain, fields, unpack};
+use super::record_fields::fields;
+use super::records::{Content, explain, unpack};
 use super::security_records::may_have_secret;
 
 /// What is shown of one segment.

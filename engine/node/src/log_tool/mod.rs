@@ -12,6 +12,7 @@ mod hex;
 mod line;
 mod place;
 mod quarantine;
+mod record_fields;
 mod records;
 mod security_records;
 #[cfg(test)]

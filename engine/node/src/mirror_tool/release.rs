@@ -11,7 +11,9 @@ use highwater_cli_base::output::{counted, line, or_dash, print_either, time_of_d
 use highwater_cli_base::progress::Waiting;
 use highwater_client::config::Role;
 use highwater_client::driver::on_tokio::{Client, Tokio};
-use highwater_meta::mirror::{MirroredTopic, PROMOTION_ID, State, Step, client_id};
+use highwater_meta::mirror::{
+    Definition, Description, MirroredTopic, PROMOTION_ID, State, Step, client_id,
+};
 use highwater_mirror::effects::OwnSettings;
 use highwater_mirror::promotion::{Attempt, End};
 use highwater_mirror::{Sites, change, promotion, status};
@@ -107,6 +109,22 @@ async fn pending_deletions(sites: &Sites<Tokio>, topics: &[MirroredTopic]) -> Fo
     deletions::count(&sites.mirror, &sites.local, Some(&sites.source), topics).await
 }
 
+async fn find_promotable(named: &Named) -> Result<(Definition, Description), CommandError> {
+    let client = named.common.connect.connect().await?;
+    let (mirror, all) = find(&client, &named.name).await?;
+    if mirror.state == State::Paused {
+        return Err(CommandError::Failed(
+            "the mirror is paused; resume it first".into(),
+        ));
+    }
+
+    // The notes end with the mirror, and clients are about to need the ACLs that were left out.
+    if mirror.acls {
+        status::notes(&all).iter().for_each(|note| warn(note));
+    }
+    Ok((mirror, all))
+}
+
 /// A promotion copies what the mirror's source chooses, so it must not have more rights than the owner.
 async fn connect_for_mirror(named: &Named) -> Result<Client, CommandError> {
     let (address, file) = named.common.connect.resolve(Role::Admin)?;
@@ -123,19 +141,7 @@ pub(super) async fn promote(
         timeout,
     }: &Promote,
 ) -> Result<(), CommandError> {
-    let client = it.named.common.connect.connect().await?;
-    let (mirror, all) = find(&client, &it.named.name).await?;
-    if mirror.state == State::Paused {
-        return Err(CommandError::Failed(
-            "the mirror is paused; resume it first".into(),
-        ));
-    }
-
-    // The notes end with the mirror, and clients are about to need the ACLs that were left out.
-    if mirror.acls {
-        status::notes(&all).iter().for_each(|note| warn(note));
-    }
-
+    let (mirror, all) = find_promotable(&it.named).await?;
     let client = connect_for_mirror(&it.named).await?;
     let (sites, subject) = (access.connect(&client, &mirror).await?, it.subject());
     let deletions = pending_deletions(
