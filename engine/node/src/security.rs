@@ -293,6 +293,23 @@ impl Material {
         }
     }
 
+    fn warn_about_unlisted_authorities(&self) {
+        for (listener, keys) in &self.certificates {
+            for ca in keys
+                .current()
+                .revocations()
+                .iter()
+                .flat_map(|it| &it.unlisted)
+            {
+                tracing::warn!(
+                    listener,
+                    ca,
+                    "a trusted CA has no revocation list, so it revokes nothing; add its list to the file"
+                );
+            }
+        }
+    }
+
     /// Starts the audit log and the reloading. `bound` has the address of each listener.
     pub fn start(self, config: &mut NodeConfig, bound: &[SocketAddr]) -> Result<Started, String> {
         if !self.certificates.is_empty() || config.listeners().any(|it| !it.1.is_open()) {
@@ -300,6 +317,7 @@ impl Material {
         }
         let (machine, open) = (configuration::machine_name(), open_ports(config));
         warn_about_exposure(config, &open);
+        self.warn_about_unlisted_authorities();
         let mut transport = TransportSecurity {
             listeners: BTreeMap::new(),
             peers: self.peers.clone(),
