@@ -41,6 +41,7 @@ def only_its_issuer_gives_names_with_a_prefix(args: Namespace, path: Path) -> No
             for mechanism in ("PLAIN", "SCRAM", "HTTP", "TLS"):
                 audited(site, "login_failed", mechanism, "reserved")
             site.admin("user", "delete", user, "--yes")
+            assert "reserved" in site.admin("user", "create", user, stdin=PASSWORD, code=1)
 
         refused_start(args.binary, path / "2", "merge the users",
                       sets=[*own.sets, *(f"issuer.oauth.{it}" for it in other.sets)])
