@@ -3,6 +3,7 @@
 import select
 import socket
 import ssl
+import struct
 import time
 from collections.abc import Sequence
 
@@ -33,6 +34,8 @@ class Client(Connection):
         if is_remote:
             self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1460)
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
+            # Closing resets the connection. A FIN would wait behind what the node has not read.
+            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self.socket.connect(("127.0.0.1", port))
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_hostname="127.0.0.1")

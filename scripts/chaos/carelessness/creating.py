@@ -18,7 +18,7 @@ from .scenario import scenario
 from .stage import EVENTS, PARTITIONS, Stage
 from .stalling import EVERY_PARTITION
 
-LIMIT, SESSIONS_MAX = 2000, 200
+LIMIT, SESSIONS_MAX = 2000, 100
 # Careless clients have to get this part of a limit, because nobody else needs it.
 NEARLY_ALL = 0.75
 # Requests that were admitted below a limit of memory may complete.
@@ -204,7 +204,7 @@ def members(stage: Stage) -> Iterator[str]:
 @scenario("share_sessions", sets=[f"group_share_max_share_sessions={SESSIONS_MAX}"])
 def share_sessions(stage: Stage) -> Iterator[str]:
     opened = 0
-    for number, client in enumerate(stage.clients(2 * SESSIONS_MAX // stage.variant.scale)):
+    for number, client in enumerate(stage.clients(SESSIONS_MAX + 20)):
         member = requests.new_member(f"careless-{number % 10}")
         client.ask(requests.share_join(member, EVENTS))
         response = client.attempt(requests.share_fetch(member, 0, stage.events_id, PARTITIONS, 0))
@@ -244,7 +244,7 @@ def unacknowledged_records(stage: Stage) -> Iterator[str]:
 @scenario("fetch_sessions", sets=[f"fetch_sessions_max={SESSIONS_MAX}"])
 def fetch_sessions(stage: Stage) -> Iterator[str]:
     request = requests.fetch(EVENTS, EVERY_PARTITION, 0, session_epoch=0, max_wait_ms=0)
-    clients = stage.clients(2 * SESSIONS_MAX // stage.variant.scale)
+    clients = stage.clients(SESSIONS_MAX + 20)
     opened = sum(client.ask(request)["session_id"] != 0 for client in clients)
     yield f"{opened} sessions"
     assert opened >= NEARLY_ALL * SESSIONS_MAX, f"only {opened} of {SESSIONS_MAX} sessions"

@@ -10,13 +10,14 @@ from pathlib import Path
 
 from kit import machine
 from kit.checks import FAILURES, reason
+from kit.messages import values
 from kit.secure import SecureNode, Site
 from kit.waiting import until
 
-from . import memory_limit
+from . import memory_limit, requests
 from .bystander import Bystander
 from .client import TIMEOUT_S
-from .stage import OPERATOR, Stage, Variant
+from .stage import EVENTS, OPERATOR, Stage, Variant, large_batch
 
 SETTINGS = (
     "idle=sleep", "offsets_topic_partitions=8", "transaction_state_log_num_partitions=8",
@@ -112,6 +113,10 @@ def play(chosen: Scenario, stage: Stage, result: Result) -> None:
             next(steps, None)
     result.notes.append(f"{bystander.rounds} rounds of the bystander")
 
+    with result.checking("a restarted careless client"), stage.connect(stage.users[0]) as client:
+        produced = client.ask(requests.produce(EVENTS, [0], large_batch()))
+        fetch = requests.fetch(EVENTS, [0], next(values(produced, "base_offset")))
+        until(lambda: any(values(client.ask(fetch), "records")), "its own record", TIMEOUT_S)
     with result.checking("after the careless clients have left"):
         until(lambda: not still_held(), lambda: f"the release of {still_held()}", TIMEOUT_S, 0.2)
         if not result.faults:
