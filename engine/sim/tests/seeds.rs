@@ -136,7 +136,7 @@ fn guarantees_hold_with_tiering() {
         profile: Profile::Tiering,
         ..Plan::of(seed)
     };
-    let counts = counts_of(&Vec::from_iter((26..40).chain([176]).map(plan)));
+    let counts = counts_of(&Vec::from_iter((26..40).chain([10, 108, 176]).map(plan)));
     assert!(counts.bucket_reads > 0 && counts.restored_records > 0);
 }
 
