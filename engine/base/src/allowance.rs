@@ -6,7 +6,7 @@
 //! | use of the limit | what the owner of the state does |
 //! |---|---|
 //! | above 80% | evicts idle entries down to 75% ([`Allowance::excess`]) |
-//! | from 90% | rejects new clients ([`Allowance::is_tight`]) |
+//! | from 90% | admits only parties that hold little ([`Allowance::is_tight`], [`crate::account::Need`]) |
 //! | from 100% | rejects all growth ([`Allowance::is_full`]) |
 //!
 //! Eviction starts early because a core can only evict its own entries, and another core may need the room.
@@ -92,7 +92,7 @@ impl Allowance {
         self.limit.max
     }
 
-    /// The use from which new clients are rejected.
+    /// The use from which the rest is a reserve.
     #[must_use]
     pub fn tight_at(&self) -> usize {
         self.percent(TIGHT_PERCENT)

@@ -231,6 +231,12 @@ impl BufferSlice {
         self.buffer.slice(self.start, self.len)
     }
 
+    /// Whether it is a part of this buffer.
+    #[must_use]
+    pub fn is_in(&self, buffer: &Rc<AlignedBuffer>) -> bool {
+        Rc::ptr_eq(&self.buffer, buffer)
+    }
+
     /// The same bytes for another core. The buffer counts as held until that slice is dropped.
     #[must_use]
     pub fn lend(&self) -> SharedSlice {

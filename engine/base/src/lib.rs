@@ -6,6 +6,7 @@
 
 #![deny(unsafe_code)]
 
+pub mod account;
 pub mod allowance;
 pub mod batch_verifier;
 pub mod buffer;

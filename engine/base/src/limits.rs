@@ -60,3 +60,6 @@ pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 1024;
 
 /// Batches of at least this size are received directly into the tail cache where that is possible.
 pub const IN_PLACE_BYTES_MIN: usize = 64 * 1024;
+
+/// The buffers that TLS connections keep between requests get `receive_buffers_mb` divided by this.
+pub const TLS_SHARES: usize = 8;

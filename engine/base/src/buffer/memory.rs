@@ -8,6 +8,7 @@ use std::sync::Arc;
 use memmap2::{Advice, MmapMut};
 
 use super::costs::count_zeroed;
+use crate::account::Charge;
 use crate::limits::BLOCK_BYTES;
 
 /// Buffers of this size and more are mapped, not allocated: the kernel gives each page, zeroed, when
@@ -48,8 +49,14 @@ pub struct Memory {
 enum Origin {
     Allocated,
     Mapped(MmapMut),
-    Vector { _bytes: Vec<u8> },
+    Vector {
+        _bytes: Vec<u8>,
+    },
     Region(Arc<dyn Region>),
+    /// The bytes of other memory. Only slices refer to this, so nobody writes through it.
+    Charged {
+        _loan: Box<(Arc<Memory>, Charge)>,
+    },
 }
 
 // SAFETY: every origin may be freed on any thread.
@@ -107,6 +114,22 @@ impl Memory {
         Memory { start, len, origin }
     }
 
+    /// The same bytes, with a charge that ends when the result is dropped.
+    pub(super) fn with_charge(self: Arc<Memory>, charge: Charge) -> Memory {
+        Memory {
+            start: self.start,
+            len: self.len,
+            origin: Origin::Charged {
+                _loan: Box::new((self, charge)),
+            },
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_charged(&self) -> bool {
+        matches!(self.origin, Origin::Charged { .. })
+    }
+
     /// The bytes of a vector, which are not aligned.
     #[inline]
     pub(super) fn of_vector(mut bytes: Vec<u8>) -> Memory {
@@ -126,7 +149,7 @@ impl Drop for Memory {
             Origin::Allocated => unsafe { dealloc(self.start.as_ptr(), layout(self.len)) },
             // SAFETY: the range came with this region, and its last user is gone.
             Origin::Region(region) => unsafe { region.release(self.start, self.len) },
-            Origin::Mapped(_) | Origin::Vector { .. } => {}
+            Origin::Mapped(_) | Origin::Vector { .. } | Origin::Charged { .. } => {}
         }
     }
 }

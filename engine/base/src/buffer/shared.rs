@@ -8,6 +8,7 @@ use std::sync::atomic::{Ordering, fence};
 
 use super::costs::{count_copied, count_zeroed};
 use super::memory::Memory;
+use crate::account::{Account, Resource};
 
 /// Whether a slice of the owner's memory exists. If none does, all reads through former ones are over.
 #[inline]
@@ -36,6 +37,23 @@ impl SharedSlice {
             start: self.start + start,
             len,
         }
+    }
+
+    /// Charges a party with all the memory that this slice keeps alive, until its last part is dropped.
+    #[must_use]
+    pub fn charged_to(self, account: &Account) -> SharedSlice {
+        let charge = account.charge(Resource::RecordBytes, self.memory.len);
+        SharedSlice {
+            memory: Arc::new(self.memory.with_charge(charge)),
+            ..self
+        }
+    }
+
+    /// Whether it comes from [`SharedSlice::charged_to`].
+    #[inline]
+    #[must_use]
+    pub fn is_charged(&self) -> bool {
+        self.memory.is_charged()
     }
 
     /// The bytes.
