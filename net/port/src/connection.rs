@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use highwater_base::NodeId;
+use highwater_base::account::Party;
 
 /// One connection; unique within its core while the process lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,6 +35,15 @@ pub struct ConnectionInfo {
 }
 
 impl ConnectionInfo {
+    /// The party of the connection while it has no principal.
+    #[must_use]
+    pub fn party(&self) -> Party {
+        match self.class {
+            ConnectionClass::Peer => Party::Peers,
+            ConnectionClass::Client => Party::Address(self.peer.ip().to_canonical()),
+        }
+    }
+
     /// A client's connection that only exists in memory.
     #[must_use]
     pub fn in_memory() -> ConnectionInfo {

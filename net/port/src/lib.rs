@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+mod bill;
 mod connect;
 mod connection;
 mod frame;
@@ -16,6 +17,7 @@ mod memory_host;
 mod outbox;
 mod service;
 
+pub use bill::{Bill, CHARGED_BYTES_MIN, Footprint};
 pub use connect::{ConnectError, ConnectFailure};
 pub use connection::{
     CloseKind, CloseReason, ConnectionClass, ConnectionId, ConnectionInfo, Principal,

@@ -1,10 +1,13 @@
 //! What a state machine implements to be run: one instance per core.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use highwater_base::account::Accounts;
 use highwater_base::disk::{DiskCompletion, FileId};
 use highwater_base::{CoreId, Now};
 
+use crate::bill::Footprint;
 use crate::connect::ConnectError;
 use crate::connection::{CloseReason, ConnectionId, ConnectionInfo};
 use crate::frame::{Diversion, Frame, FrameVerdict};
@@ -24,7 +27,22 @@ pub trait Service: Sized + 'static {
     /// What cores send each other.
     type Message: Send + 'static;
 
-    /// The core runs; nothing else has been called yet.
+    /// The accounts to which the host charges the buffers of connections. The host asks once.
+    fn accounts(&self) -> Arc<Accounts> {
+        Accounts::of_one_core()
+    }
+
+    /// The memory of the service that closing a connection would free.
+    fn footprint(&self, _connection: ConnectionId) -> Footprint {
+        Footprint::default()
+    }
+
+    /// Whether a request has a small response, so that it need not wait while its party has no room.
+    fn has_small_response(&self, _frame: &[u8]) -> bool {
+        false
+    }
+
+    /// The core runs; there has been no input yet.
     fn on_start(&mut self, now: Now, out: &mut Outbox<Self::Message>);
 
     /// A listener has accepted a connection.

@@ -1,43 +1,13 @@
-//! What each party holds of one core's memory for requests and responses.
+//! The reactor's part of each party's account: its receive memory, and its connections that wait.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
-use std::net::IpAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use highwater_port::{ConnectionClass, ConnectionInfo};
+use highwater_base::account::{self, Charge, Party, Resource};
 
 use crate::signal::Signal;
-
-/// Whose share a connection uses.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Party {
-    Peers,
-    Address(IpAddr),
-    Principal(Arc<str>),
-}
-
-impl Party {
-    /// The party of a connection without a principal.
-    pub fn of(info: &ConnectionInfo) -> Party {
-        match info.class {
-            ConnectionClass::Peer => Party::Peers,
-            ConnectionClass::Client => Party::Address(info.peer.ip().to_canonical()),
-        }
-    }
-}
-
-impl fmt::Display for Party {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Party::Peers => out.write_str("other nodes"),
-            Party::Address(address) => write!(out, "{address}"),
-            Party::Principal(name) => write!(out, "{}", name.escape_debug()),
-        }
-    }
-}
 
 /// Receive memory in bytes, by the part of the budget that it comes from.
 #[derive(Debug, Default)]
@@ -110,14 +80,30 @@ impl Queue {
 /// One party on one core. It lives as long as a connection of the party.
 #[derive(Debug)]
 pub(crate) struct Account {
-    pub party: Party,
+    pub shared: account::Account,
     pub receiving: Holding,
+    receiving_charge: RefCell<Charge>,
     pub receive_queue: Queue,
     /// Rounds of `stalls` since `receive_queue` was last empty.
     pub rounds_waited: Cell<u32>,
-    /// Memory of responses that sockets have not taken.
-    pub unsent_bytes: Cell<usize>,
     pub send_queue: Queue,
+}
+
+impl Account {
+    pub fn party(&self) -> &Party {
+        self.shared.party()
+    }
+
+    /// Follows each change of `receiving`.
+    pub fn charge_receiving(&self) {
+        self.receiving_charge
+            .borrow_mut()
+            .set(self.receiving.bytes());
+    }
+
+    pub fn response_bytes(&self) -> usize {
+        self.shared.held(Resource::ResponseBytes)
+    }
 }
 
 /// The accounts that have waiters.
@@ -130,13 +116,22 @@ pub(crate) fn leave(waiting: &WaitingAccounts, account: &Rc<Account>) {
 }
 
 /// The accounts of one core. Those that have ended are removed whenever the table has doubled.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Accounts {
+    pub shared: Arc<account::Accounts>,
     by_party: RefCell<BTreeMap<Party, Weak<Account>>>,
     prune_at: Cell<usize>,
 }
 
 impl Accounts {
+    pub fn new(shared: Arc<account::Accounts>) -> Accounts {
+        Accounts {
+            shared,
+            by_party: RefCell::default(),
+            prune_at: Cell::new(0),
+        }
+    }
+
     pub fn of(&self, party: Party) -> Rc<Account> {
         let mut by_party = self.by_party.borrow_mut();
         if let Some(account) = by_party.get(&party).and_then(Weak::upgrade) {
@@ -146,12 +141,13 @@ impl Accounts {
             by_party.retain(|_, account| account.strong_count() > 0);
             self.prune_at.set(2 * by_party.len());
         }
+        let shared = self.shared.of(party.clone());
         let account = Rc::new(Account {
-            party: party.clone(),
+            receiving_charge: RefCell::new(shared.charge(Resource::RequestBytes, 0)),
+            shared,
             receiving: Holding::default(),
             receive_queue: Queue::default(),
             rounds_waited: Cell::new(0),
-            unsent_bytes: Cell::new(0),
             send_queue: Queue::default(),
         });
         by_party.insert(party, Rc::downgrade(&account));

@@ -1,10 +1,10 @@
 //! Gives connections their `places`, and closes those that lose theirs.
 
+use highwater_base::account::Party;
 use highwater_port::{
     CloseKind, CloseReason, ConnectionClass, ConnectionId, ConnectionInfo, Principal, Service,
 };
 
-use crate::accounts::Party;
 use crate::class::Full;
 use crate::clock::now;
 use crate::closings;
@@ -63,9 +63,9 @@ pub(crate) fn log_in<S: Service>(
         .next_frame_bytes_max
         .set(connection.frame_bytes_max);
     if let Some(principal) = principal {
-        connection
-            .account
-            .replace(core.accounts.of(Party::Principal(principal.name)));
+        let account = core.accounts.of(Party::Principal(principal.name));
+        connection.backlog.move_to(&account);
+        connection.account.replace(account);
     }
 }
 

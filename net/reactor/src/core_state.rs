@@ -94,7 +94,8 @@ impl<S: Service> Core<S> {
         );
         let classes = Classes::new(&config, open);
         let file_turns = FileTurns::new(config.cold_reads_in_flight_max);
-        let send_budget = SendBudget::new(config.unsent_bytes_max);
+        let accounts = Accounts::new(service.accounts());
+        let send_budget = SendBudget::new(config.unsent_bytes_max, Arc::clone(&accounts.shared));
         let pulse = config.pulse.filter(|_| id == CoreId(0));
         Core {
             id,
@@ -113,7 +114,7 @@ impl<S: Service> Core<S> {
             files: RefCell::new(files),
             file_turns,
             stalls: Stalls::default(),
-            accounts: Accounts::default(),
+            accounts,
             send_budget,
             disk: DiskQueues::default(),
             offload: Offload::new(pools, blocking.doorbell.clone()),

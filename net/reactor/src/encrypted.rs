@@ -9,9 +9,12 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::os::fd::RawFd;
 
+use highwater_base::account::{Charge, Resource};
+use highwater_base::limits::TLS_SHARES;
 use highwater_port::{CloseKind, CloseReason, SendPiece};
 use highwater_tls::{ENCRYPTED_BYTES_MAX, PLAINTEXT_BYTES_MAX, Session};
 
+use crate::config::ReactorConfig;
 use crate::connection::Connection;
 use crate::stream::Stream;
 
@@ -133,7 +136,6 @@ pub(crate) fn send_range(
 }
 
 /// The reader's state under TLS.
-#[derive(Default)]
 pub(crate) struct Decryptor {
     ciphertext: Box<[u8]>,
     /// The part of it that is not decrypted yet.
@@ -143,9 +145,49 @@ pub(crate) struct Decryptor {
     taken: usize,
     /// Reads in a row that would have fitted the smallest buffer.
     small_reads: u8,
+    /// For both buffers, beyond their smallest sizes.
+    charge: Charge,
+    /// The limit of all such charges on this core.
+    bytes_max: usize,
 }
 
 impl Decryptor {
+    pub fn new<M>(config: &ReactorConfig, connection: &Connection<M>) -> Box<Decryptor> {
+        Box::new(Decryptor {
+            ciphertext: Box::default(),
+            pending: 0..0,
+            overflow: Vec::new(),
+            taken: 0,
+            small_reads: 0,
+            charge: connection.account().shared.charge(Resource::TlsBytes, 0),
+            bytes_max: config.receive_bytes_max / TLS_SHARES,
+        })
+    }
+
+    fn shrink(&mut self) {
+        self.ciphertext = vec![0; READ_BYTES.0].into();
+        self.overflow = Vec::new();
+    }
+
+    fn extra_bytes(&self) -> usize {
+        self.ciphertext.len() - READ_BYTES.0 + self.overflow.capacity()
+    }
+
+    /// Charges the buffers. A party without room keeps them only during a larger frame, which the receive
+    /// budget has admitted.
+    fn charge_buffers<M>(&mut self, connection: &Connection<M>) {
+        let account = &connection.account.borrow().shared;
+        if self.charge.account() != account {
+            self.charge.move_to(account);
+        }
+
+        let is_needed = self.ciphertext.len() <= connection.large_frame.awaited_bytes();
+        if !is_needed && !account.has_room(Resource::TlsBytes, self.bytes_max) {
+            self.shrink();
+        }
+        self.charge.set(self.extra_bytes());
+    }
+
     /// Decrypts all that has arrived, for a connection that moves. After an error the session fails there.
     pub fn into_unread<M>(mut self, connection: &Connection<M>) -> Vec<u8> {
         let mut unread = self.overflow.split_off(self.taken);
@@ -202,11 +244,15 @@ impl Decryptor {
             0
         };
         if self.ciphertext.is_empty() || self.small_reads == SMALL_READS_MAX {
-            (self.ciphertext, self.overflow) = (vec![0; READ_BYTES.0].into(), Vec::new());
+            self.shrink();
         } else if last == self.ciphertext.len() && last < READ_BYTES.1 && !connection.awaits_login()
         {
             self.ciphertext = vec![0; (4 * last).min(READ_BYTES.1)].into();
         }
+        if self.extra_bytes() > 0 || self.charge.amount() > 0 {
+            self.charge_buffers(connection);
+        }
+
         let result;
         (result, self.ciphertext) = stream.read(std::mem::take(&mut self.ciphertext)).await;
         self.pending = 0..result?;

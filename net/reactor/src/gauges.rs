@@ -34,7 +34,7 @@ pub(crate) fn read<S: Service>(
         send_queue_bytes: send_queues.iter().map(|(_, bytes)| bytes).sum(),
         send_queues,
         send_queue_bytes_max: core.config.send_bytes_max,
-        unsent_bytes: core.send_budget.taken.get(),
+        unsent_bytes: core.send_budget.taken(),
         unsent_bytes_max: core.send_budget.bytes_max,
         open_files: files.open_count(),
         open_files_max: core.config.open_files_max,

@@ -9,12 +9,12 @@ use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering, fence};
 
+use highwater_base::account::Party;
 use highwater_base::disk::DiskCompletion;
 use highwater_port::{ConnectionId, ConnectionInfo};
 use highwater_tls::Session;
 use socket2::SockRef;
 
-use crate::accounts::Party;
 use crate::class::Full;
 use crate::connection::Connection;
 use crate::pending_logins::PendingLogin;
@@ -46,7 +46,7 @@ impl Socket {
             tls: None,
             pending_login: None,
             place: None,
-            party: Party::of(&info),
+            party: info.party(),
             info,
             frame_bytes_max,
         }
@@ -65,7 +65,7 @@ impl Socket {
             tls: connection.tls.take(),
             pending_login: connection.pending_login.take(),
             place: connection.place.take(),
-            party: connection.account().party.clone(),
+            party: connection.account().party().clone(),
             info: connection.info,
             frame_bytes_max: connection.frame_bytes_max,
         })

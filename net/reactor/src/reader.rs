@@ -5,7 +5,8 @@ use std::rc::Rc;
 
 use highwater_base::CoreId;
 use highwater_port::{
-    CloseKind, CloseReason, ConnectFailure, ConnectionClass, ConnectionInfo, FrameVerdict, Service,
+    CHARGED_BYTES_MIN, CloseKind, CloseReason, ConnectFailure, ConnectionClass, ConnectionInfo,
+    FrameVerdict, Service,
 };
 use highwater_tls::certificate::Certificate;
 
@@ -133,7 +134,7 @@ async fn run<S: Service>(
     let lease = &connection.lease;
     let mut report_at_ns = 0;
     let is_encrypted = connection.tls.borrow().is_some();
-    let mut decryptor = is_encrypted.then(Box::<Decryptor>::default);
+    let mut decryptor = is_encrypted.then(|| Decryptor::new(&core.config, &connection));
     let end = loop {
         if let Some(end) = frames(&core, &connection, &mut buffer).await {
             break end;
@@ -207,6 +208,16 @@ async fn grow_lease<M>(budget: &ReceiveBudget, connection: &Connection<M>, bytes
             is_closed,
         )
         .await
+}
+
+/// Whether a request needs no room of its party: its response is small, and its connection holds little.
+fn is_light<S: Service>(core: &Core<S>, connection: &Connection<S::Message>, frame: &[u8]) -> bool {
+    core.service(|service| {
+        let held = service
+            .footprint(connection.id)
+            .plus(connection.backlog.held());
+        held.own < CHARGED_BYTES_MIN && service.has_small_response(frame)
+    })
 }
 
 /// Waits until the connection's party has room for a response. False if the connection closes first.
@@ -287,7 +298,10 @@ async fn frames<S: Service>(
             }
             Front::Frame(frame) => frame,
         };
-        if core.send_budget.is_tight() && !await_send_memory(core, connection).await {
+        if core.send_budget.is_tight()
+            && !is_light(core, connection, buffer.frame(frame).bytes())
+            && !await_send_memory(core, connection).await
+        {
             return Some(End::Closed(closed_by_other_end(connection)));
         }
         connection

@@ -15,9 +15,10 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_base::account::Party;
 use highwater_base::mutants::mutant;
 
-use crate::accounts::{self, Account, Holding, Party, WaitingAccounts};
+use crate::accounts::{self, Account, Holding, WaitingAccounts};
 use crate::receive_pool::{Pages, ReceivePool};
 use crate::signal::Signal;
 
@@ -37,7 +38,7 @@ const AHEAD_BYTES_MAX: usize = 16 << 20;
 /// the arena's helper, and make the core zero its whole budget while other requests wait.
 pub(crate) fn pages_for(account: &Account) -> Pages {
     let holds_much = account.receiving.bytes() > AHEAD_BYTES_MAX && !mutant("A78");
-    if holds_much && account.party != Party::Peers {
+    if holds_much && *account.party() != Party::Peers {
         Pages::OnDemand
     } else {
         Pages::Ahead
@@ -141,6 +142,7 @@ impl ReceiveBudget {
             for held in [&self.held, &account.receiving, &lease.held] {
                 held.common.update(|it| it + bytes);
             }
+            account.charge_receiving();
         }
         fits
     }
@@ -157,6 +159,7 @@ impl ReceiveBudget {
             for held in [&self.held, &account.receiving, &lease.held] {
                 held.reserve.update(|it| it + bytes);
             }
+            account.charge_receiving();
         }
         fits
     }
@@ -179,6 +182,7 @@ impl ReceiveBudget {
             held.reserve.update(|it| it - of_reserve);
             held.common.update(|it| it - (bytes - of_reserve));
         }
+        account.charge_receiving();
         self.wake(account);
         charged.take_if(|_| lease.bytes() == 0);
     }
@@ -292,7 +296,7 @@ mod tests {
     }
 
     fn frames<'a>(budget: &'a ReceiveBudget) -> impl Fn(&str, usize) -> Frame<'a> {
-        let accounts = Accounts::default();
+        let accounts = Accounts::new(highwater_base::account::Accounts::of_one_core());
         move |party, bytes| {
             let account = accounts.of(Party::Principal(party.into()));
             let lease = Rc::<Lease>::default();

@@ -1,16 +1,19 @@
-//! The memory of responses that the sockets of clients have not taken, on one core.
+//! The memory of waiting requests and unsent responses on one core. The service charges it too.
 //!
 //! The size of a response is known only once it exists, so the budget holds requests back. A party may hold
 //! as much as is still free. From half of that, its connections with unsent responses are not read. Beyond
-//! it none of its connections is, and `stalls` closes those whose clients do not read.
+//! it only requests with small responses are, and `stalls` closes connections that make no progress.
 //!
-//! Records in the tail cache or in files count only with their entries in the queue.
+//! Records have limits of their own, so a party's consumers never hold its producers back.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 
+use highwater_base::account::{Accounts, Resource};
 use highwater_base::mutants::mutant;
-use highwater_port::SendPiece;
+use highwater_port::{Bill, Footprint, SendPiece};
+use highwater_tls::ENCRYPTED_BYTES_MAX;
 
 use crate::accounts::{self, Account, WaitingAccounts};
 use crate::signal::Signal;
@@ -18,86 +21,97 @@ use crate::signal::Signal;
 /// Whatever others hold, a party may hold the budget divided by this.
 const GUARANTEED_SHARES: usize = 64;
 
-/// The memory that a queued piece keeps allocated.
-pub(crate) fn memory_of(piece: &SendPiece) -> usize {
-    size_of::<SendPiece>()
-        + match piece {
-            SendPiece::Bytes(bytes) => bytes.capacity(),
-            SendPiece::Memory(_) | SendPiece::Shared(_) | SendPiece::File { .. } => 0,
-        }
+/// The pieces at the front of a connection's queue that have outlasted their turn.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    pub pieces: Cell<usize>,
+    bill: RefCell<Bill>,
 }
 
-/// What one connection holds of the budget.
-#[derive(Debug, Default)]
-pub(crate) struct Backlog {
-    pub bytes: Cell<usize>,
-    /// So many pieces at the front of the connection's queue are counted.
-    pub pieces: Cell<usize>,
-    /// Who was charged; a login changes the account of the connection.
-    account: RefCell<Option<Rc<Account>>>,
+impl Backlog {
+    pub fn new(account: &Account) -> Backlog {
+        Backlog {
+            pieces: Cell::new(0),
+            bill: RefCell::new(Bill::new(&account.shared)),
+        }
+    }
+
+    pub fn move_to(&self, account: &Account) {
+        self.bill.borrow_mut().move_to(&account.shared);
+    }
+
+    pub fn held(&self) -> Footprint {
+        self.bill.borrow().held()
+    }
+
+    /// Counts the next piece of the queue.
+    #[inline]
+    pub fn add(&self, piece: &SendPiece) {
+        self.bill.borrow_mut().add(Footprint::of(piece));
+        self.pieces.update(|it| it + 1);
+    }
+
+    /// Counts the ciphertext that a full socket may leave behind, until the last piece has left.
+    pub fn add_ciphertext(&self) {
+        self.bill
+            .borrow_mut()
+            .add(Footprint::own(ENCRYPTED_BYTES_MAX));
+    }
+
+    /// The first piece of the queue has left it.
+    #[inline]
+    pub fn remove(&self, piece: &SendPiece) {
+        if let Some(left) = self.pieces.get().checked_sub(1) {
+            let mut bill = self.bill.borrow_mut();
+            let freed = if left == 0 {
+                bill.held()
+            } else {
+                Footprint::of(piece)
+            };
+            bill.remove(freed);
+            self.pieces.set(left);
+        }
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct SendBudget {
     pub bytes_max: usize,
-    pub taken: Cell<usize>,
+    accounts: Arc<Accounts>,
     /// Requests that had to wait so far.
     pub waits: Cell<u64>,
     waiting: WaitingAccounts,
 }
 
 impl SendBudget {
-    pub fn new(bytes_max: usize) -> SendBudget {
+    pub fn new(bytes_max: usize, accounts: Arc<Accounts>) -> SendBudget {
         SendBudget {
             bytes_max,
-            taken: Cell::new(0),
+            accounts,
             waits: Cell::new(0),
             waiting: WaitingAccounts::default(),
         }
     }
 
-    /// Counts the next piece of a queue.
-    pub fn add(&self, backlog: &Backlog, account: &Rc<Account>, piece: &SendPiece) {
-        let mut charged = backlog.account.borrow_mut();
-        let account = charged.get_or_insert_with(|| Rc::clone(account));
-        for count in [&self.taken, &account.unsent_bytes, &backlog.bytes] {
-            count.update(|it| it + memory_of(piece));
-        }
-        backlog.pieces.update(|it| it + 1);
-    }
-
-    /// The first piece of a queue has left it.
     #[inline]
-    pub fn remove(&self, backlog: &Backlog, piece: &SendPiece) {
-        if backlog.pieces.get() > 0 {
-            self.remove_counted(backlog, memory_of(piece));
-        }
-    }
-
-    fn remove_counted(&self, backlog: &Backlog, bytes: usize) {
-        let mut charged = backlog.account.borrow_mut();
-        let account = charged.as_ref().expect("a counted piece has an account");
-        for count in [&self.taken, &account.unsent_bytes, &backlog.bytes] {
-            count.update(|it| it - bytes);
-        }
-        backlog.pieces.update(|it| it - 1);
-        charged.take_if(|_| backlog.pieces.get() == 0);
+    pub fn taken(&self) -> usize {
+        self.accounts.used(Resource::ResponseBytes)
     }
 
     /// What a party may hold once `freed` bytes have returned.
     pub fn share(&self, freed: usize) -> usize {
-        let free = (self.bytes_max + freed).saturating_sub(self.taken.get());
+        let free = (self.bytes_max + freed).saturating_sub(self.taken());
         free.max(self.bytes_max / GUARANTEED_SHARES)
     }
 
     /// Unless this holds, no party has half of its share.
     #[inline]
     pub fn is_tight(&self) -> bool {
-        self.taken.get() > self.bytes_max / 4 && !mutant("A74")
+        self.taken() > self.bytes_max / 4 && !mutant("A74")
     }
 
     fn is_over(&self, account: &Account) -> bool {
-        account.unsent_bytes.get() > self.share(0)
+        account.response_bytes() > self.share(0)
     }
 
     /// Waits until a connection may begin a request. `signal` is also set when its queue has drained.
@@ -109,7 +123,7 @@ impl SendBudget {
         is_closed: impl Fn() -> bool,
     ) {
         let must_drain =
-            || backlog.pieces.get() > 0 && account.unsent_bytes.get() > self.share(0) / 2;
+            || backlog.pieces.get() > 0 && account.response_bytes() > self.share(0) / 2;
         self.waits
             .update(|it| it + u64::from(must_drain() || self.is_over(account)));
         while must_drain() && !is_closed() {

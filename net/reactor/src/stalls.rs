@@ -5,14 +5,15 @@
 //! | its large frame has not arrived within the timeout, from when it got its memory | |
 //! | its large frame arrives too slowly for that timeout | a frame waits for memory |
 //! | its party holds much receive memory | a party with little has waited for [`PATIENCE`] |
-//! | its responses leave too slowly for that timeout | its party is over its share of the `send_budget` |
+//! | its responses leave too slowly for that timeout | its party has to yield their memory (`unsent`) |
 //!
 //! Only the first rule applies to peers. The others count rounds and not time, so a core that was
 //! unresponsive does not blame its clients.
 
+mod unsent;
+
 use std::cell::Cell;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -75,6 +76,10 @@ pub(crate) struct LargeFrame {
 }
 
 impl LargeFrame {
+    pub fn awaited_bytes(&self) -> usize {
+        self.awaited_bytes.get()
+    }
+
     #[inline]
     pub fn received(&self, bytes: usize) {
         self.awaited_bytes.set(0);
@@ -109,22 +114,26 @@ impl Stalls {
     }
 }
 
+/// Records count even without a shortage, because one may arise on another core at any time.
+#[inline]
+pub(crate) fn has_unsent_to_watch<S: Service>(core: &Core<S>) -> bool {
+    core.send_budget.is_tight() || core.accounts.shared.holds_records()
+}
+
 pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
     let timeout = core.config.frame_receive_timeout;
     let between_looks = timeout / LOOKS_PER_TIMEOUT;
     let mut look_at_ns = 0;
     loop {
         core.stalls.watch.wait().await;
-        while core.stalls.large_frames.get() > 0 || core.send_budget.is_tight() {
+        while core.stalls.large_frames.get() > 0 || has_unsent_to_watch(&core) {
             monoio::time::sleep(ROUND.min(between_looks)).await;
             if now().reached(look_at_ns) {
                 look_at_ns = now().monotonic_ns + between_looks.as_nanos() as u64;
                 close_late(&core, timeout);
             }
             free_receive_memory(&core, timeout);
-            if core.send_budget.is_tight() {
-                free_send_memory(&core, timeout);
-            }
+            unsent::free_memory(&core, timeout);
             core.send_budget.wake();
         }
     }
@@ -156,7 +165,7 @@ fn close_late<S: Service>(core: &Core<S>, timeout: Duration) {
 }
 
 fn close<M>(connection: &Connection<M>, kind: CloseKind, why: &str) {
-    let party = &connection.account().party;
+    let party = connection.account().party().clone();
     connection.abort(CloseReason::of(kind, format!("{party} {why}")));
 }
 
@@ -213,37 +222,6 @@ fn free_receive_memory<S: Service>(core: &Core<S>, timeout: Duration) {
             connection,
             CloseKind::Share,
             "holds more than its share of receive_buffers_mb while others wait",
-        );
-    }
-}
-
-fn free_send_memory<S: Service>(core: &Core<S>, timeout: Duration) {
-    let connections = core.connections.borrow();
-    let mut stalled = Vec::from_iter(connections.values().filter(|it| {
-        it.backlog.pieces.get() > 0 && it.send_pace.observe(it.backlog.bytes.get(), timeout)
-    }));
-    // The largest party goes first, which may bring the others back within their shares.
-    stalled
-        .cold_sort_by_key(|it| Reverse((it.account().unsent_bytes.get(), it.backlog.bytes.get())));
-    let mut freed = 0;
-    let mut left_by_party = BTreeMap::new();
-    let excess = stalled.into_iter().filter(|connection| {
-        let account = connection.account();
-        let left = left_by_party
-            .entry(Rc::as_ptr(&account))
-            .or_insert(account.unsent_bytes.get());
-        let is_over = *left > core.send_budget.share(freed);
-        if is_over {
-            *left = left.saturating_sub(connection.backlog.bytes.get());
-            freed += connection.backlog.bytes.get();
-        }
-        is_over
-    });
-    for connection in excess.take(CLOSED_PER_ROUND_MAX) {
-        close(
-            connection,
-            CloseKind::Stalled,
-            "does not read its responses, which exceed its share of memory",
         );
     }
 }

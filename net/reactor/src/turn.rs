@@ -72,6 +72,9 @@ fn end_turn<S: Service>(
     }
     core.post.borrow_mut().flush();
     core.send_budget.wake();
+    if stalls::has_unsent_to_watch(core) {
+        core.stalls.watch.set();
+    }
     core.classes
         .of(ConnectionClass::Client)
         .receive_budget

@@ -85,22 +85,22 @@ pub(crate) fn flush<S: Service>(
         }
     }
     if connection.info.class == ConnectionClass::Client {
-        count_backlog(core, connection);
+        count_backlog(connection);
     }
 }
 
 /// Charges the connection's party for the pieces that have to wait.
-fn count_backlog<S: Service>(core: &Core<S>, connection: &Connection<S::Message>) {
-    let counted = connection.backlog.pieces.get();
+fn count_backlog<M>(connection: &Connection<M>) {
+    let (backlog, queue) = (&connection.backlog, connection.queue.borrow());
+    let counted = backlog.pieces.get();
     if counted == 0 {
         connection.send_pace.reset();
+        if connection.tls.borrow().is_some() && !queue.is_empty() {
+            backlog.add_ciphertext();
+        }
     }
-    for piece in connection.queue.borrow().range(counted..) {
-        core.send_budget
-            .add(&connection.backlog, &connection.account.borrow(), piece);
-    }
-    if core.send_budget.is_tight() {
-        core.stalls.watch.set();
+    for piece in queue.range(counted..) {
+        backlog.add(piece);
     }
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn abandon<M>(connection: &Connection<M>) {
 /// Forgets what is queued; files that were kept for it may be closed.
 pub(crate) fn let_go<S: Service>(core: &Core<S>, connection: &Connection<S::Message>) {
     for piece in connection.queue.borrow_mut().drain(..) {
-        core.send_budget.remove(&connection.backlog, &piece);
+        connection.backlog.remove(&piece);
         if let SendPiece::File { file, .. } = piece {
             core.files.borrow_mut().release(file);
         }
@@ -222,7 +222,7 @@ fn advance<S: Service>(
             break;
         }
         sent -= front.len();
-        core.send_budget.remove(&connection.backlog, front);
+        connection.backlog.remove(front);
         if let Some(SendPiece::Bytes(bytes)) = queue.pop_front() {
             core.outbox(|out| out.recycle(bytes));
         }
@@ -386,7 +386,7 @@ async fn send_all<S: Service>(
                 let sent = done + count;
                 if sent == len {
                     if let Some(piece) = connection.queue.borrow_mut().pop_front() {
-                        core.send_budget.remove(&connection.backlog, &piece);
+                        connection.backlog.remove(&piece);
                     }
                     connection.sent.set(0);
                     core.files.borrow_mut().release(file);
