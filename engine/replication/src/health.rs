@@ -28,6 +28,7 @@ pub enum HealthCondition {
     DiskFull,
     DiskStalled,
     CoreStalled,
+    OutOfMemory,
 }
 
 impl HealthCondition {
@@ -38,6 +39,9 @@ impl HealthCondition {
             HealthCondition::DiskFull => "its disk is full",
             HealthCondition::DiskStalled => "its disk has not completed a write for 3 s",
             HealthCondition::CoreStalled => "one of its cores has been unresponsive for 1 s",
+            HealthCondition::OutOfMemory => {
+                "one of its cores has had no memory for appends for 3 s"
+            }
         }
     }
 
@@ -45,6 +49,7 @@ impl HealthCondition {
         let since_ns = store.writing_since_ns();
         match since_ns.is_some_and(|since_ns| now.reached(since_ns + WRITE_NS_MAX)) {
             true => Some(HealthCondition::DiskStalled),
+            false if store.lacks_memory(now) => Some(HealthCondition::OutOfMemory),
             false => store.lacks_room().then_some(HealthCondition::DiskFull),
         }
     }

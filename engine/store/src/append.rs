@@ -211,7 +211,12 @@ impl Store {
         batch: &[u8],
         stamp: impl FnOnce(&mut [u8], Offset, Epoch),
     ) -> Result<Offset, AppendError> {
-        self.make_room(log, now, batch, stored)?;
+        if let Err(error) = self.make_room(log, now, batch, stored) {
+            if error == AppendError::NoMemory {
+                self.buffers.note_starved(now, batch.len());
+            }
+            return Err(error);
+        }
         let base_offset = self.copy_in(log, now, stored, batch, stamp);
         let state = &mut self.logs[log];
         state.tail.was_used = true;

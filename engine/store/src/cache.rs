@@ -10,7 +10,8 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use highwater_base::disk::FileId;
-use highwater_base::{AlignedBuffer, BufferPool, Offset};
+use highwater_base::mutants::mutant;
+use highwater_base::{AlignedBuffer, BufferPool, BufferSlice, Now, Offset};
 
 use crate::append::AppendError;
 use crate::log::LogId;
@@ -28,6 +29,18 @@ const BORROWED_QUARTERS_REPLICAS: usize = 3;
 const WINDOW_SHARES: usize = 4;
 /// The list of cached buffers starts with room for a default cache of large windows.
 const CACHED_MIN: usize = 128;
+/// A core cannot append once a batch has found no memory for so long.
+const STARVED_MS: u64 = 3000;
+/// A batch that is not tried again within this time has been given up.
+const RETRY_MS_MAX: u64 = 1000;
+
+/// Appends that have failed for lack of memory.
+#[derive(Clone, Copy, Debug)]
+struct Starvation {
+    batch_bytes: usize,
+    first: Now,
+    last: Now,
+}
 
 /// The memory that the logs of a core share.
 #[derive(Debug)]
@@ -41,6 +54,9 @@ pub(crate) struct Buffers {
     /// None of them could, and no write has ended since in this turn: thousands are not asked again.
     are_windows_in_use: bool,
     borrowed: Borrowed,
+    starvation: Option<Starvation>,
+    /// A reader or an append has found no memory since the host last asked.
+    is_short: bool,
 }
 
 /// Buffers that readers were given.
@@ -64,11 +80,30 @@ impl Buffers {
             windows: LogQueue::default(),
             are_windows_in_use: false,
             borrowed: Borrowed::default(),
+            starvation: None,
+            is_short: false,
         }
     }
 
     pub fn bytes_allocated(&self) -> usize {
         self.pool.bytes_allocated()
+    }
+
+    /// An append has found no memory.
+    #[cold]
+    pub fn note_starved(&mut self, now: Now, batch_bytes: usize) {
+        let first = self.starvation(now).map_or(now, |it| it.first);
+        self.starvation = Some(Starvation {
+            batch_bytes,
+            first,
+            last: now,
+        });
+        self.is_short = true;
+    }
+
+    fn starvation(&self, now: Now) -> Option<Starvation> {
+        self.starvation
+            .filter(|it| !now.reached(it.last.plus_ms(RETRY_MS_MAX)))
     }
 
     /// A log has an append window.
@@ -210,7 +245,7 @@ impl Buffers {
                 continue;
             }
             while let Some(buffer) = state.tail.pop_oldest() {
-                self.pool.give_back(buffer);
+                self.release(buffer);
             }
             return true;
         }
@@ -252,9 +287,41 @@ impl Store {
         let share = 1 << share.max(1).ilog2();
         let wanted = wanted.min(share).max(needed);
         let window = self.take_buffer(wanted);
-        window
+        let window = window
             .or_else(|| self.take_buffer(needed))
-            .ok_or(AppendError::NoMemory)
+            .ok_or(AppendError::NoMemory)?;
+        self.buffers
+            .starvation
+            .take_if(|it| it.batch_bytes <= window.capacity());
+        Ok(window)
+    }
+
+    /// Whether appends have found no memory for some seconds. A full disk does not count.
+    #[must_use]
+    pub fn lacks_memory(&self, now: Now) -> bool {
+        let starvation = self.buffers.starvation(now);
+        starvation.is_some_and(|it| it.last.reached(it.first.plus_ms(STARVED_MS)))
+            && !self.lacks_room()
+    }
+
+    /// Whether a reader or an append has found no memory since the last call.
+    #[inline]
+    pub fn take_shortage(&mut self) -> bool {
+        std::mem::take(&mut self.buffers.is_short)
+    }
+
+    /// Whether a consumer may keep the bytes of a [`crate::Lookup`]. Otherwise it has to copy them.
+    pub fn lend_found(&mut self, log: LogId, bytes: &BufferSlice) -> bool {
+        let mut buffers = self.logs[log].tail.buffers.iter();
+        match buffers
+            .rfind(|tail| bytes.is_in(&tail.buffer))
+            .map(|tail| tail.first_offset)
+        {
+            _ if mutant("M12") => true,
+            Some(offset) => self.lend(log, offset, Reader::Consumer),
+            // The buffer of a read from a file has counted as borrowed since that read ended.
+            None => self.may_lend(0, Reader::Consumer),
+        }
     }
 
     /// Bytes of buffers that readers were given and have not returned, and the bound for consumers.
@@ -298,7 +365,9 @@ impl Store {
         if !std::mem::replace(&mut self.buffers.borrowed.swept, true) {
             self.sweep_borrowed();
         }
-        self.buffers.may_lend(capacity, reader)
+        let may_lend = self.buffers.may_lend(capacity, reader);
+        self.buffers.is_short |= !may_lend;
+        may_lend
     }
 
     /// Whether a part of the checked bytes that hold `offset` may be given to a reader.

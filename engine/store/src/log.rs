@@ -201,12 +201,11 @@ impl Log {
 
     /// Whether the append window can be taken away.
     pub fn window_is_evictable(&self) -> bool {
+        // A reader of an older buffer keeps only that one, which counts as borrowed.
+        let buffers = &self.tail.buffers;
         self.is_quiet()
-            && self
-                .tail
-                .buffers
-                .iter()
-                .all(|buffer| buffer.is_written() && !buffer.buffer.is_held())
+            && buffers.iter().all(|buffer| buffer.is_written())
+            && buffers.back().is_none_or(|window| !window.buffer.is_held())
     }
 
     /// The end of the log as it stands in memory.

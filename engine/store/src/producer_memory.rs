@@ -4,10 +4,14 @@
 //! before the limit is reached. A follower cannot reject anything, so at the limit itself it also evicts
 //! producers that were active a moment ago. Aborted ranges are never evicted: consumers would see aborted
 //! records.
+//!
+//! A party pays for what its batches add to a table. A table does not know whose producers it forgets, so
+//! the parties of a partition share a refund in proportion.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
+use highwater_base::account::{Account, Charge, Need, Resource};
 use highwater_base::allowance::Allowance;
 use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, Now, Timestamp};
@@ -26,6 +30,8 @@ const SLICE_PRODUCERS: usize = 4096;
 const REPORT_INTERVAL_MS: u64 = 60_000;
 /// Partitions with this many aborted ranges reject transactions before the others have to.
 const MANY_ABORTED: usize = 1000;
+/// A party is small below the limit divided by this.
+const SMALL_SHARES: usize = 128;
 
 /// Heap bytes of producer state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,6 +49,10 @@ pub struct ProducerMemory {
     pub evicted: u64,
     /// What each log contributes to the allowances, by its id.
     counted: Vec<Footprint>,
+    /// One for each party that has added to the table of a log.
+    charges: BTreeMap<LogId, Vec<Charge>>,
+    /// During [`Store::with_producer_reserve`].
+    is_reserve_open: bool,
     eviction: Option<Eviction>,
     check_at_ns: u64,
     report_at_ns: u64,
@@ -62,6 +72,8 @@ impl ProducerMemory {
             aborted: Allowance::new(config.aborted_bytes.clone()),
             evicted: 0,
             counted: Vec::new(),
+            charges: BTreeMap::new(),
+            is_reserve_open: false,
             eviction: None,
             check_at_ns: 0,
             report_at_ns: 0,
@@ -84,9 +96,47 @@ impl ProducerMemory {
             .set(self.producers.own() + new.producers - old.producers);
         self.aborted
             .set(self.aborted.own() + new.aborted - old.aborted);
+        if new.producers < old.producers {
+            self.refund(log, old.producers, new.producers);
+        }
+
         let is_urgent = new.producers > old.producers && self.is_overfull();
         if is_urgent || self.check_at_ns == u64::MAX && self.needs_checks() {
             self.check_at_ns = 0;
+        }
+    }
+
+    fn refund(&mut self, log: LogId, old_bytes: usize, new_bytes: usize) {
+        let Some(charges) = self.charges.get_mut(&log) else {
+            return;
+        };
+        charges.retain_mut(|charge| {
+            charge.set(charge.amount() * new_bytes / old_bytes);
+            charge.amount() > 0
+        });
+        if charges.is_empty() {
+            self.charges.remove(&log);
+        }
+    }
+
+    /// The logs to which only small parties have added, as long as those are a small part of the limit.
+    fn spared_logs(&self) -> BTreeSet<LogId> {
+        let small = self.producers.max() / SMALL_SHARES;
+        let is_small = |charge: &Charge| charge.account().held(Resource::ProducerBytes) < small;
+        let of_small = self
+            .charges
+            .iter()
+            .filter(|(_, charges)| charges.iter().all(is_small));
+        let logs = BTreeSet::from_iter(of_small.map(|(log, _)| *log));
+
+        let bytes: usize = logs
+            .iter()
+            .map(|log| self.counted[log.0 as usize].producers)
+            .sum();
+        if bytes <= small.max(self.producers.own() / 4) && !self.producers.is_full() {
+            logs
+        } else {
+            BTreeSet::new()
         }
     }
 
@@ -130,14 +180,45 @@ impl Store {
         transactions.has_room()
             && match self.aborted_count(log) {
                 0 => true,
-                1..MANY_ABORTED => !aborted.is_full(),
+                // Markers belong to no party, so partitions share the reserve as parties do.
+                1..MANY_ABORTED => {
+                    let held = self.producer_memory.counted[log.0 as usize].aborted;
+                    Need::New.is_admitted(held, aborted.used(), aborted.max())
+                }
                 _ => !aborted.is_tight(),
             }
     }
 
     /// Whether the batch of an unknown producer has to wait for memory.
     pub(crate) fn rejects_new_producer(&self, header: &BatchHeader) -> bool {
-        self.producer_memory.producers.is_tight() && !header.is_control()
+        let memory = &self.producer_memory;
+        memory.producers.is_tight() && !memory.is_reserve_open && !header.is_control()
+    }
+
+    /// Runs an append that may add a producer although memory is tight, if the party holds little.
+    pub fn with_producer_reserve<T>(
+        &mut self,
+        account: &Account,
+        append: impl FnOnce(&mut Store) -> T,
+    ) -> T {
+        let memory = &mut self.producer_memory;
+        memory.is_reserve_open =
+            account.has_room_in(&memory.producers, Resource::ProducerBytes, Need::New);
+        let result = append(self);
+        self.producer_memory.is_reserve_open = false;
+        result
+    }
+
+    /// A batch of this party has added `bytes` to the producers of a log.
+    pub fn charge_producers(&mut self, log: LogId, account: &Account, bytes: usize) {
+        let charges = self.producer_memory.charges.entry(log).or_default();
+        match charges
+            .iter_mut()
+            .find(|charge| charge.account() == account)
+        {
+            Some(charge) => charge.add(bytes),
+            None => charges.push(account.charge(Resource::ProducerBytes, bytes)),
+        }
     }
 
     /// Adds a log, whose snapshot and replay bring back producers that were evicted before the restart.
@@ -172,11 +253,16 @@ impl Store {
     fn plan_eviction(&self, now: Now) -> Option<Eviction> {
         let bytes_left = self.producer_memory.producers.excess();
         let until = self.producer_memory.evictable_until(now);
+        if bytes_left == 0 || mutant("M01") {
+            return None;
+        }
+
+        let spared = self.producer_memory.spared_logs();
         let logs = self.logs.iter().filter_map(|(id, log)| {
             let since = log.producers.as_ref()?.idle_since_ms();
-            (since <= until).then_some(Reverse((since, id)))
+            (since <= until && !spared.contains(&id)).then_some(Reverse((since, id)))
         });
-        (bytes_left > 0 && !mutant("M01")).then(|| Eviction {
+        Some(Eviction {
             bytes_left,
             logs: logs.collect(),
         })

@@ -18,6 +18,7 @@ mod inspect_notes;
 mod interrupted;
 mod journal;
 mod ledger;
+mod lending;
 mod log;
 mod producer_memory;
 mod reads;

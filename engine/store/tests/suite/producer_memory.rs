@@ -1,5 +1,6 @@
 //! Producer state stays within its memory, and snapshots do not repeat aborted ranges.
 
+use highwater_base::account::{Accounts, Party, Resource};
 use highwater_base::allowance::{Allowance, NodeLimit};
 use highwater_base::crc::crc32c;
 use highwater_base::disk::BootDisk;
@@ -249,4 +250,39 @@ fn no_loss_of_snapshots_loses_an_aborted_range() {
             assert_eq!(aborted(&world, log), wanted, "lost: {lost:b}");
         }
     }
+}
+
+#[test]
+fn the_largest_party_leaves_the_reserve_to_others_and_is_evicted_first() {
+    let accounts = Accounts::of_one_core();
+    let parties = ["other", "careless"].map(|name| accounts.of(Party::Principal(name.into())));
+    let mut world = World::new(StoreConfig {
+        producer_bytes: NodeLimit::of_one_core(8 * LIMIT),
+        ..test_config()
+    });
+    let logs = [0, 1].map(|index| world.create(partition(index)));
+    let start = |world: &mut World, party: usize, producer| {
+        let (bytes, before, now) = (first_batch(producer).bytes(), used(world), world.now);
+        let (header, log) = (BatchHeader::parse(&bytes).unwrap(), logs[party]);
+        let result = world.store.with_producer_reserve(&parties[party], |store| {
+            store.append(log, now, &header, &bytes, None)
+        });
+        world
+            .store
+            .charge_producers(log, &parties[party], used(world) - before);
+        world.settle();
+        result.map(drop)
+    };
+
+    start(&mut world, 0, 0).unwrap();
+    world.pass_ms(1000);
+    let rejection = (2..10_000).find_map(|producer| start(&mut world, 1, producer).err());
+    assert_eq!(rejection, Some(AppendError::TooManyProducers));
+    start(&mut world, 0, 1).expect("the reserve is left");
+
+    let held = parties[1].held(Resource::ProducerBytes);
+    world.pass_ms(61_000);
+    world.tick();
+    assert!(parties[1].held(Resource::ProducerBytes) < held);
+    assert_eq!(world.store.describe_producers(logs[0]).len(), 2);
 }
