@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use highwater_base::account::Account;
 use highwater_base::mutants::mutant;
 use highwater_base::prng::Prng;
 use highwater_base::{ErrorCode, Now, Offset};
@@ -20,7 +21,7 @@ use crate::classic::Classic;
 use crate::consumer::topics::Topics;
 use crate::expiry::Sweep;
 use crate::group::Group;
-use crate::memory::GroupMemory;
+use crate::memory::{GroupMemory, Requester};
 use crate::offsets_partition;
 use crate::partition::{Partition, PendingWrite, Records};
 use crate::port::{GroupConfig, Outbox, Output, Ticket, WriteId};
@@ -47,6 +48,8 @@ pub struct Coordinator {
     open: BTreeSet<Ticket>,
     pub(crate) sweep: Sweep,
     pub memory: GroupMemory,
+    /// While a request is handled that may add to its group.
+    pub(crate) requester: Option<Requester>,
 }
 
 impl Coordinator {
@@ -63,6 +66,7 @@ impl Coordinator {
             counters: GroupCounters::default(),
             open: BTreeSet::new(),
             sweep: Sweep::default(),
+            requester: None,
         }
     }
 
@@ -111,6 +115,21 @@ impl Coordinator {
         }
     }
 
+    /// The request of a client, whose party pays for what it adds.
+    pub fn handle_for(
+        &mut self,
+        account: Option<Account>,
+        now: Now,
+        ticket: Ticket,
+        request: GroupRequest,
+        out: &mut Outbox,
+    ) {
+        let added = account.zip(request.added_bytes());
+        self.requester = added.map(|(account, bytes)| Requester { account, bytes });
+        self.handle(now, ticket, request, out);
+        self.requester = None;
+    }
+
     /// One request.
     pub fn handle(&mut self, now: Now, ticket: Ticket, request: GroupRequest, out: &mut Outbox) {
         self.open.insert(ticket);
@@ -135,6 +154,12 @@ impl Coordinator {
             Some(error) => self.answer(ticket, GroupAnswer::refusal(&request, error), out),
             None => self.dispatch(now, ticket, index, request, out),
         }
+        if let Some((requester, here)) =
+            self.requester.as_ref().zip(self.partitions.get_mut(&index))
+        {
+            here.charge_group(&group, &requester.account);
+        }
+
         self.count_memory();
         if self.memory.is_short() {
             self.sweep.hurry(now);
@@ -442,10 +467,10 @@ impl Coordinator {
         let mut turn = Turn {
             now,
             config: &self.config,
-            group_bytes_max: if self.memory.bytes.is_full() {
-                GROUP_BYTES_WHEN_FULL
-            } else {
+            group_bytes_max: if self.memory.admits_growth(group, self.requester.as_ref()) {
                 self.config.group_bytes_max
+            } else {
+                GROUP_BYTES_WHEN_FULL
             },
             record: group.record.clone(),
             topics: &self.topics,

@@ -10,6 +10,7 @@ use crate::consumer::ConsumerGroup;
 use crate::consumer::kind::GroupKind;
 use crate::consumer::topics::Topics;
 use crate::log_records::{StoredGroup, StoredOffset};
+use crate::memory::GroupCharges;
 use crate::request::CommitRequest;
 use crate::slot::Slot;
 
@@ -38,6 +39,9 @@ pub(crate) struct Group {
     pub armed_ns: Option<u64>,
     /// What [`Group::measure`] last added to the bytes of its partition.
     pub counted_bytes: usize,
+    /// The memory of its offsets and of its records of KIP-848.
+    pub slot_bytes: usize,
+    pub charges: Option<GroupCharges>,
 }
 
 impl Group {
@@ -50,6 +54,8 @@ impl Group {
             consumer_records: BTreeMap::new(),
             armed_ns: None,
             counted_bytes: 0,
+            slot_bytes: 0,
+            charges: None,
         }
     }
 

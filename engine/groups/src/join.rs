@@ -31,7 +31,7 @@ pub(crate) fn member_id(ids: &mut Prng, prefix: &str) -> String {
     )
 }
 
-fn protocol_bytes(protocols: &[Protocol]) -> usize {
+pub(crate) fn protocol_bytes(protocols: &[Protocol]) -> usize {
     let sizes = protocols.iter().map(|p| p.name.len() + p.metadata.len());
     sizes.sum()
 }

@@ -64,7 +64,7 @@ pub use highwater_base::partitioning::partition_of_key as offsets_partition;
 pub use log_records::{
     Key as LogKey, StoredGroup, StoredMember, StoredOffset, decode_key as decode_log_key,
 };
-pub use memory::{GroupLimits, GroupMemory};
+pub use memory::{GroupLimits, GroupMemory, has_group_bytes};
 pub use port::{GroupConfig, Outbox, Output, Ticket, WriteId};
 pub use request::{
     CommitRequest, CommittedOffset, GroupRequest, JoinRequest, LeavingMember, MemberIdentity,

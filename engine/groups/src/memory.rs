@@ -1,8 +1,11 @@
 //! The memory of groups, and what the coordinator rejects to stay within its limits.
 //!
 //! Committed offsets are never evicted. Near the limit the expiry runs every second, which removes empty
-//! groups without offsets. New groups are rejected first, so that existing ones keep working; at the limit
-//! itself, so are additional members and offsets.
+//! groups without offsets. The largest parties lose room for new groups first, so that existing ones keep
+//! working, and then for additional members and offsets.
+//!
+//! A group is charged to the first party that joins it or commits for it on this coordinator. The log does
+//! not record that party, so a loaded group has none until it is used.
 //!
 //! A follower holds no groups, but loads them when it takes over. New groups are therefore admitted as if
 //! the node led all its partitions of `__consumer_offsets`.
@@ -10,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use highwater_base::account::{Account, Charge, Need, Resource};
 use highwater_base::allowance::{Allowance, NodeLimit};
 use highwater_base::mutants::mutant;
 
@@ -62,8 +66,37 @@ impl GroupMemory {
     /// The node's use, with a reserve for the partitions that it follows.
     #[must_use]
     pub fn bytes_with_reserve(&self) -> usize {
+        self.with_reserve(self.bytes.used())
+    }
+
+    fn with_reserve(&self, bytes: usize) -> usize {
         let led = self.led_partitions.used().max(1);
-        self.bytes.used() * self.hosted_partitions.clamp(led, RESERVE_FACTOR_MAX * led) / led
+        bytes * self.hosted_partitions.clamp(led, RESERVE_FACTOR_MAX * led) / led
+    }
+
+    /// Whether a group may gain members or offsets. One without a party is judged by `requester`.
+    pub(crate) fn admits_growth(&self, group: &Group, requester: Option<&Requester>) -> bool {
+        let owner = group.charges.as_ref().map(GroupCharges::account);
+        match owner.or(requester.map(|it| &it.account)) {
+            Some(account) => has_group_bytes(
+                &self.bytes,
+                account,
+                Need::Growth,
+                requester.map_or(0, |it| it.bytes),
+            ),
+            None => !self.bytes.is_full(),
+        }
+    }
+
+    fn has_bytes_for_group(&self, requester: &Requester) -> bool {
+        let held =
+            self.with_reserve(requester.account.held(Resource::GroupBytes)) + requester.bytes;
+        is_admitted(
+            &self.bytes,
+            Need::New,
+            held,
+            self.bytes_with_reserve() + requester.bytes,
+        )
     }
 
     /// Whether the node uses four fifths of a limit.
@@ -71,6 +104,52 @@ impl GroupMemory {
     pub fn is_short(&self) -> bool {
         self.bytes_with_reserve() > self.bytes.max() / 5 * 4
             || self.groups.used() > self.groups.max() / 5 * 4
+    }
+}
+
+/// The party of a request, and about how much memory the request may add.
+#[derive(Debug)]
+pub(crate) struct Requester {
+    pub account: Account,
+    pub bytes: usize,
+}
+
+/// Whether a party may add `bytes` to the memory of groups.
+#[must_use]
+pub fn has_group_bytes(all: &Allowance, account: &Account, need: Need, bytes: usize) -> bool {
+    is_admitted(
+        all,
+        need,
+        account.held(Resource::GroupBytes) + bytes,
+        all.used() + bytes,
+    )
+}
+
+/// Loaded partitions and restarting members can fill the limit whatever their parties hold. So the smallest
+/// parties are judged as if a little were free, until the node exceeds the limit by an eighth.
+fn is_admitted(all: &Allowance, need: Need, held: usize, used: usize) -> bool {
+    let max = all.max();
+    all.used() < max.saturating_add(max / 8)
+        && need.is_admitted(held, used.min(max - max / 100), max)
+}
+
+/// What a party pays for one group, or for the pending offsets of one transaction.
+#[derive(Debug)]
+pub(crate) struct GroupCharges {
+    pub groups: Charge,
+    pub bytes: Charge,
+}
+
+impl GroupCharges {
+    pub fn new(account: &Account, groups: usize) -> GroupCharges {
+        GroupCharges {
+            groups: account.charge(Resource::Groups, groups),
+            bytes: account.charge(Resource::GroupBytes, 0),
+        }
+    }
+
+    pub fn account(&self) -> &Account {
+        self.bytes.account()
     }
 }
 
@@ -169,7 +248,7 @@ impl Coordinator {
     pub(crate) fn count_memory(&mut self) {
         let (mut groups, mut bytes, mut led) = (0, 0, 0);
         for here in self.partitions.values() {
-            groups += here.groups.len();
+            groups += here.groups.len() + here.pending_offsets.new_groups();
             bytes += here.heap_bytes + here.pending_offsets.heap_bytes();
             led += usize::from(here.phase != Phase::Absent);
         }
@@ -178,9 +257,15 @@ impl Coordinator {
         self.memory.led_partitions.set(led);
     }
 
-    /// Whether there is no room for another group.
+    /// Whether there is no room for another group of the requester.
     pub(crate) fn is_full(&self) -> bool {
         let memory = &self.memory;
+        if let Some(requester) = &self.requester {
+            return !requester
+                .account
+                .has_room_in(&memory.groups, Resource::Groups, Need::New)
+                || !memory.has_bytes_for_group(requester) && !mutant("M06");
+        }
         memory.groups.is_full()
             || memory.bytes_with_reserve() >= memory.bytes.tight_at() && !mutant("M06")
     }

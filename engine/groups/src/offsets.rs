@@ -69,6 +69,9 @@ impl Coordinator {
             self.answer(ticket, GroupAnswer::Commit(results.clone()), out);
         }
         if let Some(here) = self.partitions.get_mut(&index) {
+            if let Some((producer, requester)) = producer.zip(self.requester.as_ref()) {
+                here.charge_transaction(producer.id, &id, &requester.account);
+            }
             let gate = Gate::Answer(ticket, GroupAnswer::Commit(results));
             here.append(records, gate, out);
         }
@@ -86,7 +89,10 @@ impl Coordinator {
             |it: &Partition| it.pending_offsets.keys_of(&identity.group).next().is_some();
         let group = here.and_then(|here| here.groups.get(identity.group.as_str()));
         match group.map(Box::as_ref) {
-            Some(group) if self.memory.bytes.is_full() && group.grows_by(request) => {
+            Some(group)
+                if !self.memory.admits_growth(group, self.requester.as_ref())
+                    && group.grows_by(request) =>
+            {
                 Err(ErrorCode::PolicyViolation)
             }
             None if identity.generation >= 0 && here.is_some_and(has_pending) => {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use highwater_base::Timestamp;
+use highwater_base::account::Account;
 use highwater_base::coordinator::{Phase, Writes};
 use highwater_base::transaction::{MARKER_BYTES, Marker, ProducerEpoch};
 use highwater_wire::records::RecordBatchBuilder;
@@ -14,7 +15,7 @@ use highwater_wire::records::RecordBatchBuilder;
 use crate::damage::Damage;
 use crate::group::Group;
 use crate::log_records::{StoredOffset, group_key, offset_key};
-use crate::memory::{offset_bytes, record_bytes};
+use crate::memory::{GroupCharges, offset_bytes, record_bytes};
 use crate::port::{Outbox, Output, WriteId};
 use crate::slot::Slot;
 use crate::snapshot::Snapshot;
@@ -197,6 +198,19 @@ impl Partition {
             self.heap_bytes -= group.counted_bytes;
             group.counted_bytes = group.measure();
             self.heap_bytes += group.counted_bytes;
+            if let Some(charges) = &mut group.charges {
+                charges.bytes.set(group.counted_bytes + group.slot_bytes);
+            }
+        }
+    }
+
+    /// A party has changed a group, and pays for it unless another one does.
+    pub(crate) fn charge_group(&mut self, id: &str, account: &Account) {
+        if let Some(group) = self.groups.get_mut(id) {
+            let charges = group
+                .charges
+                .get_or_insert_with(|| GroupCharges::new(account, 1));
+            charges.bytes.set(group.counted_bytes + group.slot_bytes);
         }
     }
 
@@ -225,12 +239,15 @@ impl Partition {
         } else {
             Arc::clone(topic)
         };
-        let offsets = &mut self.groups.get_mut(&id).expect("it was just made").offsets;
+        let known = self.groups.get_mut(&id).expect("it was just made");
+        let offsets = &mut known.offsets;
         let slots = offsets.entry(Arc::clone(&topic)).or_default();
         let slot = slots.entry(partition).or_default();
-        self.heap_bytes -= offset_bytes(slot);
+        let before = offset_bytes(slot);
         change(slot);
-        self.heap_bytes += offset_bytes(slot);
+        let after = offset_bytes(slot);
+        self.heap_bytes = self.heap_bytes + after - before;
+        known.slot_bytes = known.slot_bytes + after - before;
         if slot.is_vacant() {
             slots.remove(&partition);
         }
@@ -250,7 +267,8 @@ impl Partition {
         key: &Arc<[u8]>,
         change: impl FnOnce(&mut Slot<Arc<[u8]>>),
     ) {
-        let records = &mut self.group_or_new(group).consumer_records;
+        let known = self.group_or_new(group);
+        let records = &mut known.consumer_records;
         let slot = records.entry(Arc::clone(key)).or_default();
         let before = record_bytes(key, slot);
         change(slot);
@@ -258,6 +276,7 @@ impl Partition {
         if slot.is_vacant() {
             records.remove(key);
         }
+        known.slot_bytes = known.slot_bytes + after - before;
         self.heap_bytes = self.heap_bytes + after - before;
     }
 

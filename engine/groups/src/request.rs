@@ -8,6 +8,7 @@ use highwater_base::transaction::Claim;
 
 use crate::answer::PartitionResults;
 use crate::consumer::kind::GroupKind;
+use crate::join::protocol_bytes;
 use crate::{ConsumerHeartbeat, ShareCommand};
 
 /// One request to the coordinator of one group. Each gets exactly one answer, of the variant with
@@ -63,6 +64,42 @@ pub enum GroupRequest {
 }
 
 impl GroupRequest {
+    /// About how much memory it may add to its group. `None` if it cannot: a party that only looks at a
+    /// group never pays for it.
+    pub(crate) fn added_bytes(&self) -> Option<usize> {
+        const OFFSET_BYTES: usize = 160;
+        match self {
+            // A group keeps metadata and assignments both decoded and in its record.
+            GroupRequest::Join(join) => Some(2 * protocol_bytes(&join.protocols)),
+            GroupRequest::Sync(sync) => Some(
+                sync.assignments
+                    .iter()
+                    .map(|(_, bytes)| 2 * bytes.len())
+                    .sum(),
+            ),
+            GroupRequest::Commit(commit) | GroupRequest::CommitInTransaction(_, commit) => {
+                let offsets = commit.offsets.iter().flat_map(|(_, offsets)| offsets);
+                Some(
+                    offsets
+                        .map(|offset| OFFSET_BYTES + offset.metadata.len())
+                        .sum(),
+                )
+            }
+            GroupRequest::ConsumerHeartbeat(_) => Some(0),
+            GroupRequest::Share(_, command) => {
+                matches!(**command, ShareCommand::Reset(_)).then_some(0)
+            }
+            GroupRequest::Heartbeat(_)
+            | GroupRequest::Leave { .. }
+            | GroupRequest::List { .. }
+            | GroupRequest::Describe { .. }
+            | GroupRequest::DescribeConsumers { .. }
+            | GroupRequest::FetchOffsets { .. }
+            | GroupRequest::DeleteOffsets { .. }
+            | GroupRequest::Delete { .. } => None,
+        }
+    }
+
     /// The group it is about; empty for List.
     #[must_use]
     pub fn group(&self) -> &str {

@@ -77,7 +77,10 @@ impl Classic {
         by_member.retain(|id, _| self.members.contains_key(id));
         let assigned: usize = by_member.values().map(Vec::len).sum();
         let former: usize = self.members.values().map(|m| m.assignment.len()).sum();
-        if self.bytes - former + assigned > turn.config.group_bytes_max {
+        // Without free memory a group still rebalances, with assignments of about the former size.
+        let recorded = turn.record.latest().map_or(0, |record| record.len());
+        let lacks_memory = assigned > turn.group_bytes_max + former.max(recorded);
+        if self.bytes - former + assigned > turn.config.group_bytes_max || lacks_memory {
             self.fail_assignment(turn, ErrorCode::UnknownServerError);
             return self.prepare_rebalance(turn);
         }

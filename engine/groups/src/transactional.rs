@@ -6,12 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::ErrorCode;
+use highwater_base::account::Account;
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::{Marker, Outcome};
 
 use crate::consumer::kind::GroupKind;
 use crate::consumer::topics::Topics;
 use crate::group::Group;
+use crate::memory::GroupCharges;
 use crate::partition::{Partition, RecordKey, Records};
 use crate::request::CommitRequest;
 use crate::{Coordinator, StoredOffset, WriteId};
@@ -36,6 +38,10 @@ pub(crate) struct PendingOffsets {
     /// The memory of each producer's offsets until its marker, and the sum.
     bytes_by_producer: BTreeMap<i64, usize>,
     bytes: usize,
+    /// By producer, until its marker. They include the groups that the marker would create.
+    charges: BTreeMap<i64, GroupCharges>,
+    /// The sum of those groups.
+    new_groups: usize,
 }
 
 /// A pending offset in both tables, without its texts.
@@ -44,6 +50,17 @@ const PENDING_OFFSET_BYTES: usize = 640;
 impl PendingOffsets {
     pub fn heap_bytes(&self) -> usize {
         self.bytes
+    }
+
+    pub fn new_groups(&self) -> usize {
+        self.new_groups
+    }
+
+    /// Ends the charges of a transaction, and returns who has paid them.
+    fn refund(&mut self, producer: i64) -> Option<Account> {
+        let charges = self.charges.remove(&producer)?;
+        self.new_groups -= charges.groups.amount();
+        Some(charges.account().clone())
     }
 
     fn add(&mut self, producer: i64, key: RecordKey, offset: StoredOffset) {
@@ -56,6 +73,9 @@ impl PendingOffsets {
             let bytes = PENDING_OFFSET_BYTES + key.group().len() + offset.metadata.len();
             *self.bytes_by_producer.entry(producer).or_default() += bytes;
             self.bytes += bytes;
+            if let Some(charges) = self.charges.get_mut(&producer) {
+                charges.bytes.add(bytes);
+            }
         }
         let pending = self.by_key.entry(key).or_default();
         pending.retain(|it| it.0 != producer);
@@ -151,6 +171,19 @@ impl Records {
 }
 
 impl Partition {
+    /// A party is about to commit offsets of a group in a transaction.
+    pub(crate) fn charge_transaction(&mut self, producer: i64, group: &str, account: &Account) {
+        let pending = &mut self.pending_offsets;
+        let is_new = !self.groups.contains_key(group) && pending.keys_of(group).next().is_none();
+
+        let charges = pending
+            .charges
+            .entry(producer)
+            .or_insert_with(|| GroupCharges::new(account, 0));
+        charges.groups.add(is_new.into());
+        pending.new_groups += usize::from(is_new);
+    }
+
     /// The next committed batch of the log is this one.
     pub(crate) fn apply_transactional(&mut self, batch: Transactional) {
         match batch {
@@ -160,6 +193,7 @@ impl Partition {
                 }
             }
             Transactional::Marker(marker) => {
+                let payer = self.pending_offsets.refund(marker.producer.id);
                 for key in self.pending_offsets.take_keys(marker.producer.id) {
                     if let (
                         Some(offset),
@@ -174,6 +208,9 @@ impl Partition {
                             slot.set_durable(offset)
                         });
                         self.note_last(|| key.clone());
+                        if let Some(account) = &payer {
+                            self.charge_group(group, account);
+                        }
                     }
                 }
             }
