@@ -1,22 +1,23 @@
-//! The transactional ids of one partition, with indexes by producer id and by idle time.
+//! The transactional ids of one partition, with indexes by producer id, idle time and party.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use highwater_base::account::{Account, Charge, Party, Resource};
 use highwater_base::coordinator::WriteId;
 use highwater_base::{Offset, Timestamp};
 
 use crate::record::Record;
 
-/// Heap bytes of an id beside its text: two allocations, and a slot in three half-full B-trees.
-const ID_BYTES: usize = size_of::<Entry>() + 48 + 3 * 56;
+/// Heap bytes of an id beside its text: two allocations, and a slot in four half-full B-trees.
+const ID_BYTES: usize = size_of::<Entry>() + 48 + 4 * 56;
 /// Of an open transaction: the root of its map of topics, and its timeout.
 const TRANSACTION_BYTES: usize = 704;
 /// Of each of its topics, beside the name.
 const TOPIC_BYTES: usize = 224;
 /// Of each of its partitions, mostly for the call with the marker.
-const PARTITION_BYTES: usize = 400;
+pub(crate) const PARTITION_BYTES: usize = 400;
 
 /// One transactional id.
 #[derive(Debug)]
@@ -32,6 +33,8 @@ pub(crate) struct Entry {
     pub times_out_ns: Option<u64>,
     /// Markers that were sent and are not committed yet.
     pub markers_missing: Option<usize>,
+    /// Who pays for it. An id that was loaded has no party until its producer returns.
+    pub account: Option<Account>,
     indexed: Summary,
 }
 
@@ -60,23 +63,60 @@ impl Summary {
     }
 }
 
+/// Ids without a transaction, by the time of their last change.
+pub(crate) type Idle = BTreeSet<(Timestamp, Arc<str>)>;
+
+/// The ids of one party in a partition.
+#[derive(Debug, Default)]
+pub(crate) struct Owned {
+    pub idle: Idle,
+    pub bytes: usize,
+    count: usize,
+    /// For `count` and `bytes`.
+    charges: Option<[Charge; 2]>,
+}
+
+impl Owned {
+    fn charge(&mut self, account: Option<&Account>) {
+        let Some(account) = account else { return };
+        let resources = [Resource::TransactionalIds, Resource::TransactionalIdBytes];
+        let [count, bytes] = self
+            .charges
+            .get_or_insert_with(|| resources.map(|it| account.charge(it, 0)));
+        count.set(self.count);
+        bytes.set(self.bytes);
+    }
+}
+
 #[derive(Debug, Default)]
 struct Indexes {
+    by_party: BTreeMap<Option<Party>, Owned>,
     by_producer: BTreeMap<i64, Arc<str>>,
-    idle: BTreeSet<(Timestamp, Arc<str>)>,
+    idle: Idle,
     bytes: usize,
 }
 
 impl Indexes {
-    fn add(&mut self, id: &Arc<str>, summary: Summary) {
+    fn add(&mut self, id: &Arc<str>, summary: Summary, account: Option<&Account>) {
         self.by_producer.insert(summary.producer_id, Arc::clone(id));
         if let Some(since_ms) = summary.idle_since_ms {
             self.idle.insert((since_ms, Arc::clone(id)));
         }
         self.bytes += summary.bytes;
+
+        let owned = self
+            .by_party
+            .entry(account.map(Account::party).cloned())
+            .or_default();
+        owned
+            .idle
+            .extend(summary.idle_since_ms.map(|ms| (ms, Arc::clone(id))));
+        owned.count += 1;
+        owned.bytes += summary.bytes;
+        owned.charge(account);
     }
 
-    fn remove(&mut self, id: &Arc<str>, summary: Summary) {
+    fn remove(&mut self, id: &Arc<str>, summary: Summary, account: Option<&Account>) {
         // A node that has lost the end of its metadata log may have issued a producer id twice.
         if self.by_producer.get(&summary.producer_id) == Some(id) {
             self.by_producer.remove(&summary.producer_id);
@@ -85,6 +125,18 @@ impl Indexes {
             self.idle.remove(&(since_ms, Arc::clone(id)));
         }
         self.bytes -= summary.bytes;
+
+        let party = account.map(Account::party).cloned();
+        let owned = self.by_party.get_mut(&party).expect("the id was added");
+        if let Some(since_ms) = summary.idle_since_ms {
+            owned.idle.remove(&(since_ms, Arc::clone(id)));
+        }
+        owned.count -= 1;
+        owned.bytes -= summary.bytes;
+        owned.charge(account);
+        if owned.count == 0 {
+            self.by_party.remove(&party);
+        }
     }
 }
 
@@ -130,15 +182,32 @@ impl Ids {
     }
 
     /// The ids without a transaction and the times of their last change, oldest first.
-    pub fn idle(&self) -> impl Iterator<Item = &(Timestamp, Arc<str>)> {
-        self.indexes.idle.iter()
+    pub fn idle(&self) -> &Idle {
+        &self.indexes.idle
+    }
+
+    /// `None` has the ids that nobody pays for.
+    pub fn by_party(&self) -> &BTreeMap<Option<Party>, Owned> {
+        &self.indexes.by_party
+    }
+
+    /// A party has used an id, and pays for it unless another one does.
+    pub fn charge(&mut self, id: &str, account: &Account) {
+        let only = (Bound::Included(id), Bound::Included(id));
+        if let Some((id, entry)) = self.entries.range_mut::<str, _>(only).next()
+            && entry.account.is_none()
+        {
+            self.indexes.remove(id, entry.indexed, None);
+            self.indexes.add(id, entry.indexed, Some(account));
+            entry.account = Some(account.clone());
+        }
     }
 
     /// Replaces any entry that the id has.
     pub fn insert(&mut self, id: Arc<str>, record: Record) -> &mut Entry {
         self.remove(&id);
         let indexed = Summary::of(&id, &record);
-        self.indexes.add(&id, indexed);
+        self.indexes.add(&id, indexed, None);
         self.entries.entry(id).or_insert(Box::new(Entry {
             record,
             write: None,
@@ -146,13 +215,15 @@ impl Ids {
             loaded_epoch: 0,
             times_out_ns: None,
             markers_missing: None,
+            account: None,
             indexed,
         }))
     }
 
     pub fn remove(&mut self, id: &str) {
         if let Some((id, entry)) = self.entries.remove_entry(id) {
-            self.indexes.remove(&id, entry.indexed);
+            self.indexes
+                .remove(&id, entry.indexed, entry.account.as_ref());
         }
     }
 
@@ -160,9 +231,10 @@ impl Ids {
     pub fn reindex(&mut self, id: &str) {
         let only = (Bound::Included(id), Bound::Included(id));
         if let Some((id, entry)) = self.entries.range_mut::<str, _>(only).next() {
-            self.indexes.remove(id, entry.indexed);
+            self.indexes
+                .remove(id, entry.indexed, entry.account.as_ref());
             entry.indexed = Summary::of(id, &entry.record);
-            self.indexes.add(id, entry.indexed);
+            self.indexes.add(id, entry.indexed, entry.account.as_ref());
         }
     }
 }

@@ -8,6 +8,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use highwater_base::account::Account;
 use highwater_base::coordinator::Ticket;
 use highwater_base::limits::TRANSACTIONAL_ID_BYTES_MAX;
 use highwater_base::mutants::mutant;
@@ -30,6 +31,7 @@ pub(super) struct Held {
     pub ticket: Ticket,
     pub id: Arc<str>,
     action: Action,
+    account: Option<Account>,
 }
 
 impl Filter {
@@ -47,7 +49,20 @@ impl Filter {
 }
 
 impl Coordinator {
+    /// A request that no party pays for.
     pub fn handle(&mut self, now: Now, ticket: Ticket, request: Request, out: &mut Vec<Output>) {
+        self.handle_for(None, now, ticket, request, out);
+    }
+
+    /// The request of a client, whose party pays for what it adds.
+    pub fn handle_for(
+        &mut self,
+        account: Option<Account>,
+        now: Now,
+        ticket: Ticket,
+        request: Request,
+        out: &mut Vec<Output>,
+    ) {
         let (id, action, is_confirmed) = match request {
             Request::One {
                 id,
@@ -65,16 +80,14 @@ impl Coordinator {
                 return;
             }
             Request::List(filter) => {
-                return out.push(Output::Answer(
-                    ticket,
-                    self.list(now, &filter).unwrap_or_else(Response::Rejected),
-                ));
+                let response = self.list(now, &filter).unwrap_or_else(Response::Rejected);
+                return out.push(Output::Answer(ticket, response));
             }
         };
         if let Err(code) = self.validate(&id, &action) {
             return out.push(Output::Answer(ticket, Response::Rejected(code)));
         }
-        let applied = self.apply(now, &id, &action);
+        let applied = self.apply(now, &id, &action, account.as_ref());
         if let Ok(Applied::Changed | Applied::Fenced) = applied {
             self.changed(now, &id, out);
             if mutant("T14") {
@@ -89,6 +102,7 @@ impl Coordinator {
                     ticket,
                     id,
                     action,
+                    account,
                 })
             }
             Ok(Applied::Fenced) | Err(WAIT) => {
@@ -136,10 +150,15 @@ impl Coordinator {
             if !is_chosen(&self.held[at].id) {
                 at += 1;
             } else if let Some(Held {
-                ticket, id, action, ..
+                ticket,
+                id,
+                action,
+                account,
+                ..
             }) = self.held.remove(at)
             {
-                self.handle(
+                self.handle_for(
+                    account,
                     now,
                     ticket,
                     Request::One {
@@ -176,8 +195,14 @@ impl Coordinator {
             .check_active()
     }
 
-    fn apply(&mut self, now: Now, id: &Arc<str>, action: &Action) -> Result<Applied, ErrorCode> {
-        self.make_room(id, action)?;
+    fn apply(
+        &mut self,
+        now: Now,
+        id: &Arc<str>,
+        action: &Action,
+        account: Option<&Account>,
+    ) -> Result<Applied, ErrorCode> {
+        self.make_room(id, action, account)?;
         let index = self.index_of(id);
         if self.must_hold(index, action) {
             return Err(WAIT);
@@ -192,7 +217,7 @@ impl Coordinator {
             epoch_max: self.config.epoch_max,
             producer_ids: &mut self.producer_ids,
         };
-        match (entries.get_mut(id), action) {
+        let applied = match (entries.get_mut(id), action) {
             (Some(entry), _) => rules.apply(&mut entry.record, action),
             (
                 None,
@@ -208,7 +233,12 @@ impl Coordinator {
             (None, Action::Add { .. } | Action::Verify { .. } | Action::End { .. }) => {
                 Err(ErrorCode::InvalidProducerIdMapping)
             }
+        };
+
+        if let (Ok(Applied::Changed), Some(account)) = (&applied, account) {
+            entries.charge(id, account);
         }
+        applied
     }
 
     /// Responds once the record of the id is committed.

@@ -1,5 +1,7 @@
 //! The node's limits on ids and their memory.
 
+use highwater_base::account::{Account, Accounts, Party, Resource};
+
 use super::*;
 
 impl Host {
@@ -11,6 +13,19 @@ impl Host {
                 .grant()
                 .expect("there is room");
         }
+    }
+
+    fn init_for(&mut self, account: &Account, id: &str) {
+        self.now.wall_ms += 1;
+        let (account, request) = (Some(account.clone()), Request::new(id, INIT));
+        self.it
+            .handle_for(account, self.now, Ticket(0), request, &mut self.out);
+        self.commit();
+        self.responses
+            .pop()
+            .unwrap()
+            .grant()
+            .expect("there is room");
     }
 
     fn restart_with(&mut self, limits: Limits) {
@@ -89,4 +104,25 @@ fn a_core_uses_the_share_of_others_until_they_need_it() {
     first.pass_ms(100);
     assert!(first.it.id_count() < 490);
     assert_eq!(second.it.id_count(), 6);
+}
+
+#[test]
+fn a_party_that_makes_up_ids_evicts_only_its_own() {
+    let accounts = Accounts::of_one_core();
+    let [careless, other] =
+        ["careless", "other"].map(|name| accounts.of(Party::Principal(name.into())));
+    let (mut host, _) = Host::limited(limits(100, AMPLE));
+
+    host.init_for(&other, "nightly");
+    for number in 0..150 {
+        host.init_for(&careless, &format!("sink-{number}"));
+    }
+    assert!(host.knows("nightly") && !host.knows("sink-0"));
+    assert_eq!(
+        careless.held(Resource::TransactionalIds),
+        host.it.id_count() - 2
+    );
+
+    drop(host);
+    assert_eq!(accounts.largest(1), []);
 }
