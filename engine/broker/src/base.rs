@@ -25,6 +25,7 @@ pub mod recompression;
 pub mod rejections;
 pub mod request;
 pub mod request_order;
+pub mod response_sizes;
 pub mod shutdown;
 pub mod slab;
 pub mod timestamp_lookup;

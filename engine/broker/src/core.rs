@@ -390,6 +390,9 @@ impl Core {
         {
             bytes[body_at + at..][..4].copy_from_slice(&throttle_ms.to_be_bytes());
         }
+        self.connections
+            .response_sizes
+            .note(request.api_key, bytes.len());
         let length = (bytes.len() - 4) as u32;
         bytes[..4].copy_from_slice(&length.to_be_bytes());
         self.complete_bytes(request, bytes, out);

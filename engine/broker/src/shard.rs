@@ -113,6 +113,7 @@ impl Shard {
     pub fn new(parts: ShardParts) -> Shard {
         let (config, cores) = (&parts.node.config, parts.node.cores);
         let limits = parts.node.client_state.limits(config, cores);
+        let accounts = parts.node.client_state.accounts(config, parts.core, cores);
         let (replicator, member) = parts.cluster.unzip();
         let logins = Logins::new(&parts.node.security, parts.core);
         Shard {
@@ -122,7 +123,7 @@ impl Shard {
                 compaction: Compaction::new(config, parts.compaction_seed),
             },
             produces: Produces::new(config.tail_cache_mb << 20),
-            fetches: Fetches::new(limits.subscribed_partitions.clone()),
+            fetches: Fetches::new(limits.subscribed_partitions),
             queries: Queries::default(),
             queues: Queues::new(&limits),
             coordinators: Coordinators::new(config, &limits, parts.group_id_seed),
@@ -132,7 +133,7 @@ impl Shard {
                 cluster: member
                     .as_ref()
                     .map(|_| ClusterView::new(NodeId(config.node_id))),
-                connections: Connections::new(config),
+                connections: Connections::new(config, accounts),
                 tiers: tiering::of_core(config, parts.group_id_seed),
                 bucket_lookups: Vec::new(),
                 raised_format: 0,

@@ -131,6 +131,15 @@ async fn health(Extension(view): Extension<View>) -> Answered {
         return Ok(Json(json!({"healthy": true, "cores": 0})).into_response());
     };
     let cores = collect::core_figures(way).await?;
+    if let Some(figures) = cores.iter().find(|it| it.lacks_memory) {
+        let error = format!(
+            "core {} has no memory for appends; raise tail_cache_mb",
+            figures.core
+        );
+        let body = Json(json!({"healthy": false, "error": error}));
+        return Ok((StatusCode::SERVICE_UNAVAILABLE, body).into_response());
+    }
+
     let mut body = json!({"healthy": true, "cores": cores.len()});
     let mut damage = DamageFigures::default();
     for of_core in collect::damage(way, DAMAGED_LISTED_MAX).await? {

@@ -209,6 +209,8 @@ metrics! {
     Counter "highwater_connections_closed_total" closed() "Connections that ended, by reason."
     /// By `software` and `version` of ApiVersions, or `(unknown)`. Beyond 64 per core: `(others)`.
     Gauge "highwater_client_connections" clients() "Connections by the client's software."
+    /// The five largest holders of each [`resource`](internals/sharing.md#accounts), by `party`.
+    Gauge "highwater_party_held" holders() "What a principal or address makes this node hold."
     /// By SASL or certificate, including re-authentications.
     Counter "highwater_logins_total" core(|it| it.security.logins)
         "Logins by SASL or by certificate, repeated ones included."

@@ -236,11 +236,23 @@ pub struct SlowPartition {
     pub stored_ns: u64,
 }
 
+/// What one principal or address holds of one resource on the whole node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
+pub struct Holder {
+    pub party: String,
+    pub resource: String,
+    pub amount: u64,
+}
+
 /// One core.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct CoreFigures {
     pub core: u16,
     pub stopping: bool,
+    /// Its appends have found no memory for some seconds.
+    pub lacks_memory: bool,
+    /// On core 0: the largest ones of each resource, in descending order.
+    pub holders: Vec<Holder>,
     pub authorization: crate::access::ModeFigures,
     pub security: crate::access::SecurityCounts,
     pub requests: Vec<ApiRequests>,

@@ -283,6 +283,15 @@ impl Samples<'_> {
         }
     }
 
+    pub fn holders(&mut self) {
+        for holder in self.of.cores.iter().flat_map(|core| &core.holders) {
+            self.put(
+                &[("party", &holder.party), ("resource", &holder.resource)],
+                holder.amount,
+            );
+        }
+    }
+
     /// The denials of HTTP requests count on core 0.
     pub fn denials(&mut self) {
         let of_http = self.of.node.security.denials.load(Ordering::Relaxed);

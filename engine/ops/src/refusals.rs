@@ -18,20 +18,29 @@ pub struct Refusal {
 }
 
 /// Bounds that refuse something new when they are used up, with what that is and the key.
-const REFUSING_BOUNDS: [(&str, &str, &str); 4] = [
+const REFUSING_BOUNDS: [(&str, &str, &str); 3] = [
     ("connections", "new connections", "connections_max"),
     ("topics", "new topics", "topics_max"),
     ("partitions", "new partitions", "partitions_max"),
-    ("node_groups", "new consumer groups", "groups_max"),
 ];
 
-/// Limits on memory, named like their keys, with the work that they reject from 90% on.
-const MEMORY_BOUNDS: [(&str, &str); 3] = [
-    ("group_memory_bytes", "new consumer groups"),
-    ("producer_memory_bytes", "new idempotent producers"),
+/// The same for bounds that reject the largest holders from 90% on.
+const SHARED_BOUNDS: [(&str, &str, &str); 4] = [
+    ("node_groups", "new consumer groups", "groups_max"),
+    (
+        "group_memory_bytes",
+        "new consumer groups",
+        "group_memory_bytes",
+    ),
+    (
+        "producer_memory_bytes",
+        "new idempotent producers",
+        "producer_memory_bytes",
+    ),
     (
         "aborted_transaction_memory_bytes",
         "transactions in partitions with many aborted ones",
+        "aborted_transaction_memory_bytes",
     ),
 ];
 
@@ -63,13 +72,16 @@ pub fn refusals(cores: &[CoreFigures], damage: &DamageFigures) -> Vec<Refusal> {
             });
         }
     }
-    for (key, work) in MEMORY_BOUNDS {
-        if let Some(bound) = bounds.clone().find(|it| it.name == key)
+    for (name, work, key) in SHARED_BOUNDS {
+        if let Some(bound) = bounds.clone().find(|it| it.name == name)
             && let Some(used) = bound.used.filter(|used| used * 10 >= bound.limit * 9)
         {
             refusals.push(Refusal {
                 work: work.to_owned(),
-                because: format!("{used} bytes are in use, and {key} is {}", bound.limit),
+                because: format!(
+                    "{used} of {key} = {} are in use, so the largest holders get no more",
+                    bound.limit
+                ),
                 since: None,
             });
         }

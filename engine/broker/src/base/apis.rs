@@ -17,11 +17,11 @@ macro_rules! with_apis {
         }
         AddOffsetsToTxn: add_offsets_to_txn::handle {
             reads [Topics, Transactions] changes [Transactions]
-            needs [Write TransactionalId, Read Group, Read Topic] since TRANSACTIONS
+            needs [Write TransactionalId, Read Group, Read Topic] since TRANSACTIONS response Small
         }
         AddPartitionsToTxn: add_partitions_to_txn::handle {
             reads [Topics, Transactions] changes [Transactions] needs [Write TransactionalId, Write Topic]
-            since TRANSACTIONS
+            since TRANSACTIONS response Small
         }
         AlterClientQuotas: client_quotas::handle_alter {
             reads [Topics] changes [Topics] needs [AlterConfigs Cluster]
@@ -44,7 +44,7 @@ macro_rules! with_apis {
             reads [Topics] changes [Topics] needs [Alter Cluster]
         }
         ApiVersions: api_versions::handle {
-            reads [] changes [] needs []
+            reads [] changes [] needs [] response Small
         }
         AttachTopic: archive::attach_topic {
             reads [Topics] changes [Topics] needs [Alter Cluster] since ARCHIVE
@@ -54,9 +54,11 @@ macro_rules! with_apis {
         }
         ConsumerGroupDescribe: consumer_group_describe::handle {
             reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] since TRANSACTIONS
+            response Description
         }
         ConsumerGroupHeartbeat: consumer_group_heartbeat::handle {
             reads [] changes [] needs [Read Group, Describe Topic] since TRANSACTIONS
+            response Small
         }
         CreateAcls: acls::handle_create {
             reads [Topics] changes [Topics] needs [Alter Cluster]
@@ -98,14 +100,14 @@ macro_rules! with_apis {
             needs [DescribeConfigs Topic, DescribeConfigs Group, DescribeConfigs Cluster]
         }
         DescribeGroups: describe_groups::handle {
-            reads [Topics, Groups] changes [] needs [Describe Group]
+            reads [Topics, Groups] changes [] needs [Describe Group] response Description
         }
         DescribeLogDirs: describe_log_dirs::handle {
             reads [Topics, Records] changes [] needs [Describe Cluster]
-            denied AtAdmission describe_log_dirs::DescribeLogDirsResponse
+            denied AtAdmission describe_log_dirs::DescribeLogDirsResponse response Listing
         }
         DescribeProducers: describe_producers::handle {
-            reads [Topics, Records] changes [] needs [Read Topic] since TRANSACTIONS
+            reads [Topics, Records] changes [] needs [Read Topic] since TRANSACTIONS response Description
         }
         DescribeQuorum: describe_quorum::handle {
             reads [Topics] changes [] needs [Describe Cluster]
@@ -113,12 +115,14 @@ macro_rules! with_apis {
         }
         DescribeShareGroupOffsets: share_offsets::handle_describe {
             reads [Topics, Groups] changes [Groups] needs [Describe Group, Describe Topic] since QUEUES
+            response Description
         }
         DescribeTopicPartitions: describe_topic_partitions::handle {
             reads [Topics] changes [] needs [Describe Topic]
         }
         DescribeTransactions: describe_transactions::handle {
             reads [Topics, Transactions] changes [] needs [Describe TransactionalId] since TRANSACTIONS
+            response Description
         }
         DescribeUserScramCredentials: scram_credentials::handle_describe {
             reads [Topics] changes [] needs [Describe Cluster]
@@ -129,16 +133,17 @@ macro_rules! with_apis {
         }
         EndTxn: end_txn::handle {
             reads [Topics, Records, Groups, Transactions] changes [Transactions]
-            needs [Write TransactionalId] since TRANSACTIONS
+            needs [Write TransactionalId] since TRANSACTIONS response Small
         }
         Fetch: fetch::handle {
             reads [Topics, Records] changes [] needs [Read Topic]
         }
         FindCoordinator: find_coordinator::handle {
             reads [Topics] changes [Topics] needs [Describe Group, Describe TransactionalId]
+            response Small
         }
         Heartbeat: heartbeat::handle {
-            reads [] changes [] needs [Read Group]
+            reads [] changes [] needs [Read Group] response Small
         }
         IncrementalAlterConfigs: alter_configs::handle_incremental {
             reads [Topics] changes [Topics]
@@ -146,7 +151,7 @@ macro_rules! with_apis {
         }
         InitProducerId: init_producer_id::handle {
             reads [Topics, Transactions] changes [Transactions]
-            needs [Write TransactionalId, IdempotentWrite Cluster]
+            needs [Write TransactionalId, IdempotentWrite Cluster] response Small
         }
         InspectBucket: inspect_bucket::handle {
             reads [Topics] changes [] needs [Describe Cluster]
@@ -160,10 +165,10 @@ macro_rules! with_apis {
             reads [] changes [] needs [Read Group]
         }
         LeaveGroup: leave_group::handle {
-            reads [] changes [Groups] needs [Read Group]
+            reads [] changes [Groups] needs [Read Group] response Small
         }
         ListArchivedTopics: list_archived_topics::handle {
-            reads [Topics] changes [] needs [Alter Cluster] since ARCHIVE
+            reads [Topics] changes [] needs [Alter Cluster] since ARCHIVE response Listing
         }
         ListConfigResources: list_config_resources::handle {
             reads [Topics] changes [] needs [DescribeConfigs Cluster]
@@ -171,6 +176,7 @@ macro_rules! with_apis {
         }
         ListGroups: list_groups::handle {
             reads [Topics, Groups] changes [] needs [Describe Group] or [Describe Cluster]
+            response Listing
         }
         ListOffsets: list_offsets::handle {
             reads [Topics, Records] changes [] needs [Describe Topic]
@@ -181,18 +187,19 @@ macro_rules! with_apis {
         }
         ListTransactions: list_transactions::handle {
             reads [Topics, Transactions] changes [] needs [Describe TransactionalId] since TRANSACTIONS
+            response Listing
         }
         Metadata: metadata::handle {
             reads [Topics] changes [Topics] needs [Describe Topic]
         }
         OffsetCommit: offset_commit::handle {
-            reads [Topics] changes [Groups] needs [Read Group, Read Topic]
+            reads [Topics] changes [Groups] needs [Read Group, Read Topic] response Small
         }
         OffsetDelete: offset_delete::handle {
             reads [Topics, Groups] changes [Groups] needs [Delete Group, Read Topic]
         }
         OffsetFetch: offset_fetch::handle {
-            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic]
+            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] response Description
         }
         OffsetForLeaderEpoch: offset_for_leader_epoch::handle {
             reads [Topics, Records] changes [] needs [Describe Topic] or [ClusterAction Cluster]
@@ -202,40 +209,43 @@ macro_rules! with_apis {
         }
         Produce: produce::handle {
             reads [Topics] changes [Records] needs [Write TransactionalId, Write Topic]
+            response Small
         }
         PurgeBucket: archive::purge_bucket {
             reads [Topics] changes [Topics] needs [Alter Cluster] since ARCHIVE
         }
         SaslAuthenticate: sasl::handle_authenticate {
-            reads [] changes [] needs []
+            reads [] changes [] needs [] response Small
         }
         SaslHandshake: sasl::handle_handshake {
-            reads [] changes [] needs []
+            reads [] changes [] needs [] response Small
         }
         ShareAcknowledge: share_fetch::handle_acknowledge {
-            reads [Topics] changes [] needs [Read Group, Read Topic] since QUEUES
+            reads [Topics] changes [] needs [Read Group, Read Topic] since QUEUES response Small
         }
         ShareFetch: share_fetch::handle {
             reads [Topics] changes [] needs [Read Group, Read Topic] since QUEUES
         }
         ShareGroupDescribe: share_group_describe::handle {
             reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] since QUEUES
+            response Description
         }
         ShareGroupHeartbeat: share_group_heartbeat::handle {
-            reads [] changes [] needs [Read Group, Describe Topic] since QUEUES
+            reads [] changes [] needs [Read Group, Describe Topic] since QUEUES response Small
         }
         StreamsGroupDescribe: streams_group_describe::handle {
             reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] since QUEUES
+            response Description
         }
         StreamsGroupHeartbeat: streams_group_heartbeat::handle {
-            reads [] changes [] needs [Read Group, Describe Topic] since QUEUES
+            reads [] changes [] needs [Read Group, Describe Topic] since QUEUES response Small
         }
         SyncGroup: sync_group::handle {
             reads [] changes [] needs [Read Group]
         }
         TxnOffsetCommit: txn_offset_commit::handle {
             reads [Topics, Transactions] changes [Groups]
-            needs [Write TransactionalId, Read Group, Read Topic] since TRANSACTIONS
+            needs [Write TransactionalId, Read Group, Read Topic] since TRANSACTIONS response Small
         }
         UnregisterBroker: unregister_broker::handle {
             reads [Topics] changes [Topics] needs [Alter Cluster]
@@ -268,6 +278,19 @@ pub(crate) struct Api {
     pub since: Option<u16>,
     /// `None` if the response has no error code for a whole request. The handler then denies each entry.
     pub denial: Option<Denial>,
+    /// `None` if the response is made at once, repeats the request, or has a limit of its own.
+    pub response: Option<ResponseSize>,
+}
+
+/// What the size of a response depends on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ResponseSize {
+    /// The request. A party without room for responses is still served.
+    Small,
+    /// The state of the objects that the request names, which other cores may have.
+    Description,
+    /// All objects of one kind.
+    Listing,
 }
 
 /// The response to a request that lacks its right on the cluster.
@@ -298,7 +321,7 @@ macro_rules! define_rules {
     ($($key:ident: $_handler:path {
         reads [$($read:ident),*] changes [$($changed:ident)?] needs [$($operation:ident $resource:ident),*]
         $(or [$alternative:ident Cluster])? $(since $version:ident)?
-        $(denied $check:ident $module:ident::$response:ident)?
+        $(denied $check:ident $module:ident::$response:ident)? $(response $size:ident)?
     })*) => {
         impl Api {
             /// The row of an API.
@@ -311,6 +334,7 @@ macro_rules! define_rules {
                         needs: &[$((ResourceType::$resource, Operation::$operation)),*],
                         or_on_cluster: optional!($(Operation::$alternative)?),
                         since: optional!($(version::$version)?),
+                        response: optional!($(ResponseSize::$size)?),
                         denial: optional!($(Denial {
                             check: Check::$check,
                             encode: |version, bytes| highwater_wire::$module::$response {

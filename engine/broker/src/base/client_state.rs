@@ -1,5 +1,9 @@
 //! The node's limits on the state that clients leave behind.
 
+use std::sync::Arc;
+
+use highwater_base::CoreId;
+use highwater_base::account::{Accounts, NodeAccounts, Resource};
 use highwater_base::allowance::{NodeLimit, Total};
 use highwater_groups::GroupMemory;
 use highwater_meta::config::NodeConfig;
@@ -8,27 +12,29 @@ use highwater_store::Store;
 use crate::base::memory_budget::MemoryBudget;
 
 /// The memory of one subscribed partition, with its watch, spare capacity and watches that await a sweep.
-const SUBSCRIBED_BYTES: usize = 1024;
+pub const SUBSCRIBED_BYTES: usize = 1024;
+/// The memory of one partition of a fetch session.
+pub const SESSION_PARTITION_BYTES: usize = 256;
+/// The holders of a resource that a log line names.
+const LOGGED_HOLDERS: usize = 3;
 
 /// The counters that the cores of a node share.
 #[derive(Clone, Debug, Default)]
 pub struct Totals {
+    accounts: Arc<NodeAccounts>,
     groups: Total,
-    share_sessions: Total,
     group_bytes: Total,
     group_partitions: Total,
     transactional_ids: Total,
     transactional_id_bytes: Total,
     producer_bytes: Total,
     aborted_bytes: Total,
-    subscribed_partitions: Total,
 }
 
 /// Each of the [`Totals`] with its configured limit.
 #[derive(Debug)]
 pub struct Limits {
     pub groups: NodeLimit,
-    pub share_sessions: NodeLimit,
     pub group_bytes: NodeLimit,
     /// The partitions of `__consumer_offsets` that the node leads. They are only counted.
     pub group_partitions: NodeLimit,
@@ -36,10 +42,17 @@ pub struct Limits {
     pub transactional_id_bytes: NodeLimit,
     pub producer_bytes: NodeLimit,
     pub aborted_bytes: NodeLimit,
-    pub subscribed_partitions: NodeLimit,
+    /// It has no total, because the accounts count it.
+    pub subscribed_partitions: usize,
 }
 
 impl Totals {
+    #[must_use]
+    pub fn accounts(&self, config: &NodeConfig, core: CoreId, cores: usize) -> Arc<Accounts> {
+        let record_bytes_max = MemoryBudget::of(config, cores).unsent_records_bytes;
+        Accounts::new(Arc::clone(&self.accounts), core, record_bytes_max)
+    }
+
     #[must_use]
     pub fn limits(&self, config: &NodeConfig, cores: usize) -> Limits {
         let budget = MemoryBudget::of(config, cores);
@@ -50,10 +63,6 @@ impl Totals {
         };
         Limits {
             groups: limit(&self.groups, config.groups_max),
-            share_sessions: limit(
-                &self.share_sessions,
-                config.group_share_max_share_sessions as usize,
-            ),
             group_partitions: limit(&self.group_partitions, 0),
             group_bytes: limit(&self.group_bytes, budget.groups_bytes),
             transactional_ids: limit(
@@ -66,26 +75,35 @@ impl Totals {
             ),
             producer_bytes: limit(&self.producer_bytes, budget.producers_bytes),
             aborted_bytes: limit(&self.aborted_bytes, budget.aborted_bytes),
-            subscribed_partitions: limit(
-                &self.subscribed_partitions,
-                budget.subscriptions_bytes / SUBSCRIBED_BYTES,
-            ),
+            subscribed_partitions: budget.subscriptions_bytes / SUBSCRIBED_BYTES,
         }
     }
 }
 
-pub(crate) fn warn_of_groups(memory: &GroupMemory) {
+/// The largest holders of a resource with their amounts, for a log line.
+pub(crate) fn largest_holders(accounts: &Accounts, resource: Resource) -> String {
+    let holdings = accounts
+        .largest(LOGGED_HOLDERS)
+        .into_iter()
+        .filter(|it| it.resource == resource);
+    Vec::from_iter(holdings.map(|it| format!("{} ({})", it.party, it.amount))).join(", ")
+}
+
+pub(crate) fn warn_of_groups(memory: &GroupMemory, accounts: &Accounts) {
     tracing::warn!(
+        most_groups = largest_holders(accounts, Resource::Groups),
+        most_bytes = largest_holders(accounts, Resource::GroupBytes),
         groups = memory.groups.used(),
         groups_max = memory.groups.max(),
         bytes = memory.bytes_with_reserve(),
         group_memory_bytes = memory.bytes.max(),
-        "groups are near a limit, and the node rejects new ones at groups_max or 90% of \
-         group_memory_bytes; delete unused groups, lower offsets_retention_minutes or raise the limit"
+        "groups are near a limit, and the node rejects new ones of the largest holders from 90% of \
+         groups_max or group_memory_bytes; delete unused groups, lower offsets_retention_minutes or \
+         raise the limit"
     );
 }
 
-pub(crate) fn warn_of_producers(store: &Store) {
+pub(crate) fn warn_of_producers(store: &Store, accounts: &Accounts) {
     let memory = store.producer_memory();
     if memory.aborted.excess() > 0 {
         tracing::warn!(
@@ -99,10 +117,11 @@ pub(crate) fn warn_of_producers(store: &Store) {
         return;
     }
     tracing::warn!(
+        most_bytes = largest_holders(accounts, Resource::ProducerBytes),
         evicted = memory.evicted,
         bytes = memory.producers.used(),
         producer_memory_bytes = memory.producers.max(),
-        "the node evicts idle producers, and delays new ones from 90% of producer_memory_bytes; \
-         reuse producers or raise the limit"
+        "the node evicts idle producers, and delays new ones of the largest holders from 90% of \
+         producer_memory_bytes; reuse producers or raise the limit"
     );
 }

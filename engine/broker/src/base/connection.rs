@@ -9,11 +9,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use highwater_base::CoreId;
+use highwater_base::account::Account;
 use highwater_base::disk::FileId;
 use highwater_base::limits::CONNECTION_ANSWER_BYTES_MAX;
 use highwater_meta::internal_topics::InternalTopic;
 use highwater_ops::figures::ClientSoftware;
-use highwater_port::{ConnectionInfo, SendPiece};
+use highwater_port::{Bill, ConnectionInfo, Footprint, SendPiece};
 
 use crate::base::caller::Caller;
 use crate::base::fetch::consumer::PlacedConsumer;
@@ -24,6 +25,8 @@ use crate::base::slab::Key;
 
 /// Requests looked at before a connection may be steered.
 const STEER_REQUESTS_MIN: u32 = 32;
+/// The slot of a request, and its entry in the table where it waits.
+const REQUEST_BYTES: usize = 512;
 
 /// An answer that is ready to leave.
 #[derive(Debug)]
@@ -37,30 +40,53 @@ pub enum Answer {
 }
 
 impl Answer {
-    fn bytes(&self) -> usize {
+    #[inline]
+    pub fn pieces(&self) -> &[SendPiece] {
         match self {
-            Answer::One(piece) => piece.len(),
-            Answer::Many(pieces) => pieces.iter().map(SendPiece::len).sum(),
-            Answer::Silence => 0,
+            Answer::One(piece) => std::slice::from_ref(piece),
+            Answer::Many(pieces) => pieces,
+            Answer::Silence => &[],
         }
     }
 
-    /// The files that it names. A single piece is never a range of one.
+    fn bytes(&self) -> usize {
+        self.pieces().iter().map(SendPiece::len).sum()
+    }
+
+    fn footprint(&self) -> Footprint {
+        self.pieces()
+            .iter()
+            .map(Footprint::of)
+            .fold(Footprint::own(REQUEST_BYTES), Footprint::plus)
+    }
+
+    /// The files that it names.
     pub fn files(&self) -> impl Iterator<Item = FileId> {
-        let pieces = match self {
-            Answer::Many(pieces) => &pieces[..],
-            Answer::One(_) | Answer::Silence => &[],
-        };
-        pieces.iter().filter_map(SendPiece::file)
+        self.pieces().iter().filter_map(SendPiece::file)
     }
 }
 
-/// A request's place in the order of answers, with the bytes it counts for.
+/// A request's place in the order of answers. Each one is on the connection's bill.
 #[derive(Debug)]
 enum Slot {
-    /// The request changes this until it is answered.
-    Waiting(usize, Option<State>),
-    Ready(Answer, usize),
+    Waiting {
+        /// The size that its answer may have.
+        expected_bytes: usize,
+        /// Its memory.
+        held_bytes: usize,
+        changes: Option<State>,
+    },
+    /// The answer waits for an earlier one.
+    Ready(Answer),
+}
+
+/// What has become of an answer.
+#[derive(Debug, Default)]
+pub struct Filled {
+    /// The answer, if no other is in front of it.
+    pub leaving: Option<Answer>,
+    /// A request that has waited for the change of this one may begin.
+    pub resumes: bool,
 }
 
 /// How much of a connection's work belongs to which core.
@@ -91,8 +117,8 @@ pub struct ClientFacts {
     pub idle_since: Option<(u64, u64)>,
 }
 
-/// So much of a client id is kept for the operations endpoint.
-const CLIENT_ID_BYTES_MAX: usize = 128;
+/// So much of a client id is kept. That of a mirror has the mirror's name, of up to 249 bytes.
+const CLIENT_ID_BYTES_MAX: usize = 272;
 
 impl ClientFacts {
     #[inline]
@@ -113,6 +139,7 @@ pub struct Connection {
     /// Where the client is.
     pub peer: IpAddr,
     slots: VecDeque<Slot>,
+    bill: Bill,
     first_sequence: u64,
     /// What all slots count for.
     answer_bytes: usize,
@@ -150,6 +177,7 @@ pub struct Connection {
 /// What goes along when a connection moves to another core.
 #[derive(Debug)]
 pub struct Travelling {
+    pub account: Account,
     pub session: Option<FetchSession>,
     pub consumer: Option<Box<PlacedConsumer>>,
     pub rejections: Box<Rejections>,
@@ -160,6 +188,7 @@ pub struct Travelling {
 impl From<Connection> for Travelling {
     fn from(connection: Connection) -> Travelling {
         Travelling {
+            account: connection.account().clone(),
             session: connection.session,
             consumer: connection.consumer,
             rejections: Box::new(connection.rejections),
@@ -172,7 +201,7 @@ impl From<Connection> for Travelling {
 impl Connection {
     /// A connection that has arrived from another core.
     #[must_use]
-    pub fn arrived(peer: IpAddr, travelling: Travelling) -> Connection {
+    pub fn arrived(peer: IpAddr, account: &Account, travelling: Travelling) -> Connection {
         Connection {
             session: travelling.session,
             consumer: travelling.consumer,
@@ -182,16 +211,17 @@ impl Connection {
                 software: travelling.software,
                 ..ClientFacts::default()
             },
-            ..Connection::new(peer)
+            ..Connection::new(peer, account)
         }
     }
 
     /// A connection that was just accepted.
     #[must_use]
-    pub fn new(peer: IpAddr) -> Connection {
+    pub fn new(peer: IpAddr, account: &Account) -> Connection {
         Connection {
             peer,
             slots: VecDeque::new(),
+            bill: Bill::new(account),
             first_sequence: 0,
             answer_bytes: 0,
             order: RequestOrder::default(),
@@ -213,12 +243,36 @@ impl Connection {
         }
     }
 
-    /// Reserves the next place in the order of answers for a request that changes `state`.
-    pub fn open_slot(&mut self, state: Option<State>) -> u64 {
-        if let Some(state) = state {
+    /// The party that pays for what the connection's requests hold.
+    #[inline]
+    #[must_use]
+    pub fn account(&self) -> &Account {
+        self.bill.account()
+    }
+
+    pub fn set_account(&mut self, account: &Account) {
+        self.bill.move_to(account);
+    }
+
+    /// The memory of its slots.
+    #[must_use]
+    pub fn footprint(&self) -> Footprint {
+        self.bill.held()
+    }
+
+    /// Reserves the next place in the order of answers for a request that holds `bytes` while it waits.
+    #[inline]
+    pub fn open_slot(&mut self, changes: Option<State>, bytes: usize) -> u64 {
+        if let Some(state) = changes {
             self.order.began(state);
         }
-        self.slots.push_back(Slot::Waiting(0, state));
+        let held_bytes = REQUEST_BYTES + bytes;
+        self.bill.add(Footprint::own(held_bytes));
+        self.slots.push_back(Slot::Waiting {
+            expected_bytes: 0,
+            held_bytes,
+            changes,
+        });
         self.first_sequence + self.slots.len() as u64 - 1
     }
 
@@ -249,9 +303,17 @@ impl Connection {
     /// answer alone never fills the connection: what comes behind it must be seen.
     pub fn expect_bytes(&mut self, sequence: u64, bytes: usize) {
         let bytes = bytes.min(CONNECTION_ANSWER_BYTES_MAX);
-        if let Some(Slot::Waiting(expected, _)) = self.slot(sequence) {
-            let before = std::mem::replace(expected, bytes);
+        if let Some(Slot::Waiting { expected_bytes, .. }) = self.slot(sequence) {
+            let before = std::mem::replace(expected_bytes, bytes);
             self.answer_bytes = self.answer_bytes - before + bytes;
+        }
+    }
+
+    /// A pending request holds so much more memory.
+    pub fn hold_bytes(&mut self, sequence: u64, bytes: usize) {
+        if let Some(Slot::Waiting { held_bytes, .. }) = self.slot(sequence) {
+            *held_bytes += bytes;
+            self.bill.add(Footprint::own(bytes));
         }
     }
 
@@ -290,7 +352,7 @@ impl Connection {
 
     /// The request turns out to change nothing: what comes behind it need not wait for its answer.
     pub fn change_nothing(&mut self, sequence: u64) {
-        if let Some(Slot::Waiting(_, changes)) = self.slot(sequence)
+        if let Some(Slot::Waiting { changes, .. }) = self.slot(sequence)
             && let Some(state) = changes.take()
         {
             let may_begin = self.order.ended(state);
@@ -300,22 +362,35 @@ impl Connection {
 
     /// Whether the request has no answer yet.
     pub fn is_waiting(&mut self, sequence: u64) -> bool {
-        matches!(self.slot(sequence), Some(Slot::Waiting(..)))
+        matches!(self.slot(sequence), Some(Slot::Waiting { .. }))
     }
 
-    /// Puts an answer into its slot; a slot that is gone is ignored. True when a request that waited
-    /// for what this one changed may begin.
-    pub fn fill(&mut self, sequence: u64, answer: Answer) -> bool {
-        let bytes = answer.bytes();
-        let Some(slot) = self.slot(sequence) else {
-            return false;
+    /// Takes the answer to a request. One for a request that has an answer is ignored.
+    #[inline]
+    pub fn fill(&mut self, sequence: u64, answer: Answer) -> Filled {
+        let Some(&mut Slot::Waiting {
+            expected_bytes,
+            held_bytes,
+            changes,
+        }) = self.slot(sequence)
+        else {
+            return Filled::default();
         };
-        let (before, changed) = match std::mem::replace(slot, Slot::Ready(answer, bytes)) {
-            Slot::Waiting(before, changed) => (before, changed),
-            Slot::Ready(_, before) => (before, None),
+        self.answer_bytes -= expected_bytes;
+        self.bill.remove(Footprint::own(held_bytes));
+        let resumes = changes.is_some_and(|state| self.order.ended(state));
+
+        let leaving = if sequence == self.first_sequence {
+            self.slots.pop_front();
+            self.first_sequence += 1;
+            Some(answer)
+        } else {
+            self.answer_bytes += answer.bytes();
+            self.bill.add(answer.footprint());
+            self.slots[(sequence - self.first_sequence) as usize] = Slot::Ready(answer);
+            None
         };
-        self.answer_bytes = self.answer_bytes - before + bytes;
-        changed.is_some_and(|state| self.order.ended(state))
+        Filled { leaving, resumes }
     }
 
     /// Whether the answer to this request leaves as soon as it is there.
@@ -327,8 +402,8 @@ impl Connection {
     /// The files that answers name which wait for others.
     pub fn waiting_files(&self) -> impl Iterator<Item = FileId> {
         let ready = self.slots.iter().filter_map(|slot| match slot {
-            Slot::Ready(answer, _) => Some(answer),
-            Slot::Waiting(..) => None,
+            Slot::Ready(answer) => Some(answer),
+            Slot::Waiting { .. } => None,
         });
         ready.flat_map(Answer::files)
     }
@@ -339,9 +414,10 @@ impl Connection {
             return None;
         }
         match self.slots.pop_front() {
-            Some(Slot::Ready(answer, bytes)) => {
+            Some(Slot::Ready(answer)) => {
                 self.first_sequence += 1;
-                self.answer_bytes -= bytes;
+                self.answer_bytes -= answer.bytes();
+                self.bill.remove(answer.footprint());
                 Some(answer)
             }
             _ => None,
@@ -386,7 +462,16 @@ impl Connection {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use highwater_base::account::{Accounts, Party, Resource};
+
     use super::*;
+
+    fn connection() -> Connection {
+        Connection::new(
+            Ipv4Addr::LOCALHOST.into(),
+            &Accounts::of_one_core().of(Party::Peers),
+        )
+    }
 
     fn piece(text: &str) -> Answer {
         Answer::One(SendPiece::Bytes(text.as_bytes().to_vec()))
@@ -401,31 +486,31 @@ mod tests {
 
     #[test]
     fn a_connection_that_must_close_finishes_its_requests_and_takes_no_more() {
-        let mut connection = Connection::new(Ipv4Addr::LOCALHOST.into());
-        let request = connection.open_slot(None);
+        let mut connection = connection();
+        let request = connection.open_slot(None, 0);
         assert!(!connection.quiesce(false) && !connection.is_full(8));
         assert!(!connection.quiesce(true) && connection.is_full(8));
-        connection.fill(request, piece("a"));
-        assert!(popped(&mut connection).is_some() && connection.quiesce(true));
+        assert!(connection.fill(request, piece("a")).leaving.is_some());
+        assert!(connection.quiesce(true));
     }
 
     #[test]
     fn answers_leave_in_request_order() {
-        let mut connection = Connection::new(Ipv4Addr::LOCALHOST.into());
-        let (first, second) = (connection.open_slot(None), connection.open_slot(None));
+        let mut connection = connection();
+        let (first, second) = (connection.open_slot(None, 0), connection.open_slot(None, 0));
         connection.fill(second, piece("second"));
         assert!(popped(&mut connection).is_none());
-        connection.fill(first, piece("first"));
-        assert_eq!(popped(&mut connection), Some(b"first".to_vec()));
+        let leaving = connection.fill(first, piece("first")).leaving.unwrap();
+        assert_eq!(leaving.pieces()[0].bytes(), Some(&b"first"[..]));
         assert_eq!(popped(&mut connection), Some(b"second".to_vec()));
         assert!(connection.is_idle());
-        assert_eq!(connection.open_slot(None), 2);
+        assert_eq!(connection.open_slot(None, 0), 2);
     }
 
     #[test]
     fn expected_and_waiting_answers_fill_a_connection() {
-        let mut connection = Connection::new(Ipv4Addr::LOCALHOST.into());
-        let (first, second) = (connection.open_slot(None), connection.open_slot(None));
+        let mut connection = connection();
+        let (first, second) = (connection.open_slot(None, 0), connection.open_slot(None, 0));
         connection.expect_bytes(first, CONNECTION_ANSWER_BYTES_MAX);
         assert!(!connection.is_full(3));
         connection.expect_bytes(second, 6);
@@ -434,13 +519,26 @@ mod tests {
         assert!(connection.is_full(3), "it waits for the first");
         connection.fill(first, piece("first"));
         assert!(!connection.is_full(3));
-        assert!(popped(&mut connection).is_some() && popped(&mut connection).is_some());
+        assert!(popped(&mut connection).is_some() && connection.is_idle());
         assert_eq!(connection.answer_bytes, 0);
     }
 
     #[test]
+    fn a_parked_request_and_the_answers_behind_it_are_charged_until_the_connection_ends() {
+        let mut connection = connection();
+        let account = connection.account().clone();
+        connection.open_slot(None, 1 << 20);
+        let second = connection.open_slot(None, 0);
+
+        connection.fill(second, piece(&"x".repeat(2 << 20)));
+        assert_eq!(account.held(Resource::ResponseBytes), 3 << 20);
+        drop(connection);
+        assert_eq!(account.held(Resource::ResponseBytes), 0);
+    }
+
+    #[test]
     fn a_connection_goes_where_its_bytes_are() {
-        let mut connection = Connection::new(Ipv4Addr::LOCALHOST.into());
+        let mut connection = connection();
         for _ in 0..STEER_REQUESTS_MIN {
             connection.count_traffic(CoreId(1), 2, 1000);
             assert!(connection.traffic.requests <= STEER_REQUESTS_MIN);

@@ -1,17 +1,28 @@
 //! The connections of a core: finds them, and sends their answers in the order of their requests.
 
+use std::sync::Arc;
+
 use highwater_base::Now;
+use highwater_base::account::{Account, Accounts, Charge, Party, Resource};
 use highwater_meta::config::NodeConfig;
 use highwater_meta::image::LookupMap;
-use highwater_port::{CloseKind, CloseReason, ConnectionId, Outbox, SendPiece};
+use highwater_port::{CHARGED_BYTES_MIN, CloseKind, CloseReason, ConnectionId, Outbox, SendPiece};
 
 use crate::base::connection::{Answer, Connection};
 use crate::base::message::Message;
+use crate::base::response_sizes::ResponseSizes;
+
+/// A usual turn has fewer large responses, so charging them allocates nothing.
+const LEAVING_MIN: usize = 64;
 
 /// See the module.
 #[derive(Debug)]
 pub struct Connections {
     open: LookupMap<ConnectionId, Connection>,
+    pub accounts: Arc<Accounts>,
+    pub response_sizes: ResponseSizes,
+    /// For the large responses of this turn. The host charges those that outlast it.
+    leaving: Vec<Charge>,
     /// Memory of answers in several pieces, used again.
     spares: Vec<Vec<SendPiece>>,
     /// `connection_requests_max`: with so many requests under way a connection is not read.
@@ -23,10 +34,13 @@ pub struct Connections {
 impl Connections {
     /// None yet.
     #[must_use]
-    pub fn new(config: &NodeConfig) -> Connections {
+    pub fn new(config: &NodeConfig, accounts: Arc<Accounts>) -> Connections {
         let idle_ms = u64::try_from(config.connections_max_idle_ms).ok();
         Connections {
             open: LookupMap::default(),
+            accounts,
+            response_sizes: ResponseSizes::default(),
+            leaving: Vec::with_capacity(LEAVING_MIN),
             spares: Vec::new(),
             requests_max: config.connection_requests_max,
             idle: idle_ms.filter(|ms| *ms > 0).map(|ms| (ms, 0)),
@@ -82,6 +96,24 @@ impl Connections {
         self.open.get_mut(&id)
     }
 
+    /// The account of a connection's party; `None` when its client is gone.
+    #[must_use]
+    pub fn account(&self, id: ConnectionId) -> Option<&Account> {
+        self.get(id).map(Connection::account)
+    }
+
+    /// A connection has logged in as a principal.
+    pub fn set_principal(&mut self, id: ConnectionId, name: &Arc<str>) {
+        if let Some(connection) = self.open.get_mut(&id) {
+            connection.set_account(&self.accounts.of(Party::Principal(Arc::clone(name))));
+        }
+    }
+
+    #[inline]
+    pub fn end_turn(&mut self) {
+        self.leaving.clear();
+    }
+
     /// How many there are.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -129,12 +161,23 @@ impl Connections {
                 out.hold(file);
             }
         }
-        if connection.fill(sequence, answer) {
+        let filled = connection.fill(sequence, answer);
+        if filled.resumes {
             out.resume(id);
         }
         // Behind the one that has just come are some that waited for it.
         let mut has_waited = false;
-        while let Some(answer) = connection.pop_ready() {
+        let mut next = filled.leaving;
+        while let Some(answer) = next {
+            if let Some(SendPiece::Bytes(bytes)) = answer.pieces().last()
+                && bytes.len() >= CHARGED_BYTES_MIN
+            {
+                self.leaving.push(
+                    connection
+                        .account()
+                        .charge(Resource::ResponseBytes, bytes.capacity()),
+                );
+            }
             match answer {
                 Answer::Silence => {}
                 Answer::One(piece) => {
@@ -154,6 +197,7 @@ impl Connections {
                 }
             }
             has_waited = true;
+            next = connection.pop_ready();
         }
         let may_read = !connection.is_full(self.requests_max) && connection.moving_to.is_none();
         if connection.paused && may_read {

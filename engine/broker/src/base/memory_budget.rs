@@ -7,11 +7,11 @@
 //! refused where it cannot fit. A node that is ended by the kernel in the night is worse than none.
 //!
 //! Not counted: the page cache, which is the system's, and what grows with the number of topics and
-//! partitions (`idle_partition_bytes` in `docs/internals/benchmarking.md`). Unsent responses have a
-//! limit of their own, half of `receive_buffers_mb`, which fits into what [`fit`] leaves free.
+//! partitions (`idle_partition_bytes` in `docs/internals/benchmarking.md`).
 
 use highwater_base::limits::{
-    ARENA_CHUNK_BYTES, ARENA_CHUNKS_AHEAD, DISK_OPERATIONS_MAX, MAILBOX_BYTES, WRITE_COPY_BYTES_MAX,
+    ARENA_CHUNK_BYTES, ARENA_CHUNKS_AHEAD, DISK_OPERATIONS_MAX, MAILBOX_BYTES, TLS_SHARES,
+    WRITE_COPY_BYTES_MAX,
 };
 use highwater_base::sort::ColdSort;
 use highwater_meta::config::{NodeConfig, Origin};
@@ -27,6 +27,13 @@ const CORE_BYTES: usize = (ARENA_CHUNKS_AHEAD + 1) * ARENA_CHUNK_BYTES + (12 << 
 const SUBSCRIPTION_SHARES: usize = 8;
 /// An idle connection: its receive buffer, its tasks, its place in the tables.
 const IDLE_CONNECTION_BYTES: usize = 8 << 10;
+/// The keys and the session of a connection with TLS.
+const TLS_CONNECTION_BYTES: usize = 8 << 10;
+/// Responses get the receive buffers divided by the first, and their records by the second.
+const RESPONSE_SHARES: usize = 2;
+const UNSENT_RECORDS_SHARES: usize = 4;
+/// Room for a chunk of the bucket for each of a dozen parties.
+const UNSENT_RECORDS_BYTES_MIN: usize = 32 << 20;
 /// A group with a few committed offsets. Raising `groups_max` raises the default memory of groups too.
 const GROUP_BYTES: usize = 2 << 10;
 /// The groups of a login, and the copy in `Caller::narrowed`.
@@ -58,11 +65,17 @@ pub struct MemoryBudget {
     pub tail_cache_bytes: usize,
     /// Requests that are being received (`receive_buffers_mb`).
     pub receive_bytes: usize,
+    /// Requests that wait, and responses that clients have not read.
+    pub responses_bytes: usize,
+    /// The records of such responses that are not in the tail cache or in files.
+    pub unsent_records_bytes: usize,
+    /// The sessions and buffers of clients, if a listener has TLS.
+    pub tls_bytes: usize,
     /// The fixed memory of each core after the first.
     pub cores_bytes: usize,
     /// Copies of what may change while the device reads it.
     pub write_copies_bytes: usize,
-    /// What consumers have subscribed to (an eighth of `tail_cache_mb`).
+    /// What consumers have subscribed to (an eighth of `tail_cache_mb`). Fetch sessions get as much again.
     pub subscriptions_bytes: usize,
     /// The rings between cores.
     pub rings_bytes: usize,
@@ -110,9 +123,19 @@ impl MemoryBudget {
                 .issuers()
                 .iter()
                 .any(|it| !it.rules.groups_claim.is_empty());
+        let receive_bytes = (config.receive_buffers_mb << 20) * cores;
+        let has_tls = config
+            .listener
+            .values()
+            .any(|it| it.protocol.to_ascii_uppercase().ends_with("SSL"));
         MemoryBudget {
             tail_cache_bytes: (config.tail_cache_mb << 20) * cores,
-            receive_bytes: (config.receive_buffers_mb << 20) * cores,
+            receive_bytes,
+            responses_bytes: receive_bytes / RESPONSE_SHARES,
+            unsent_records_bytes: UNSENT_RECORDS_BYTES_MIN
+                .max(receive_bytes / UNSENT_RECORDS_SHARES),
+            tls_bytes: usize::from(has_tls)
+                * (receive_bytes / TLS_SHARES + config.connections_max * TLS_CONNECTION_BYTES),
             cores_bytes: CORE_BYTES * cores.saturating_sub(1),
             write_copies_bytes: DISK_OPERATIONS_MAX * WRITE_COPY_BYTES_MAX * cores,
             subscriptions_bytes: (config.tail_cache_mb << 20) / SUBSCRIPTION_SHARES * cores,
@@ -174,7 +197,21 @@ impl MemoryBudget {
             ("schema_decoder", self.decoder_bytes),
             ("mirrors", self.mirror_bytes),
             ("revocation_lists", self.revocations_bytes),
+            ("responses", self.responses_bytes),
+            ("unsent_records", self.unsent_records_bytes),
+            ("fetch_sessions", self.subscriptions_bytes),
+            ("tls", self.tls_bytes),
         ]
+    }
+
+    /// The memory without which a node refuses to start. It leaves out the pools that earlier releases
+    /// did not count, so that every configuration of theirs still starts.
+    fn required_bytes(&self) -> usize {
+        self.total_bytes()
+            - self.responses_bytes
+            - self.unsent_records_bytes
+            - self.subscriptions_bytes
+            - self.tls_bytes
     }
 
     /// All of it.
@@ -228,7 +265,9 @@ pub fn fit(
         least = Some(candidate);
     }
     match least {
-        Some(least) if total(&least) <= limit.bytes => Ok(least),
+        Some(least) if MemoryBudget::of(&least, cores).required_bytes() as u64 <= limit.bytes => {
+            Ok(least)
+        }
         least => {
             let least = least.as_ref().unwrap_or(config);
             Err(DoesNotFit {

@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::sync::Arc;
 
+use highwater_base::account::Account;
 use highwater_base::limits::MAILBOX_SLOT_BYTES;
 use highwater_base::transaction::{Isolation, Marker};
 use highwater_base::{
@@ -125,6 +126,8 @@ pub struct ReplyTo {
 /// The batches of a produce request that another core owns. It returns to its sender, which reuses it.
 #[derive(Debug)]
 pub struct Forward {
+    /// The party of the request. A spare message keeps it, so a busy party costs no atomic operation.
+    pub account: Option<Account>,
     pub ticket: u64,
     pub acks: Acks,
     /// When the request reached the sender.

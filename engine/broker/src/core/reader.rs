@@ -6,7 +6,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use highwater_base::{BatchHeader, Epoch, ErrorCode, Offset, SharedSlice, Timestamp};
+use highwater_base::account::Account;
+use highwater_base::{BatchHeader, BufferSlice, Epoch, ErrorCode, Offset, SharedSlice, Timestamp};
 use highwater_store::LogId;
 use highwater_tiering::host::{Miss, Records};
 use highwater_tiering::object::Chunk;
@@ -36,17 +37,48 @@ pub enum Read {
     Pending,
 }
 
-/// Whole batches of either tier.
-#[derive(Debug)]
-pub struct Batches {
-    pub bytes: SharedSlice,
-    /// Their chunk, which knows the aborted ones in place of the local log.
-    chunk: Option<Arc<Chunk>>,
+/// Whole batches of either tier. They reach a response only through [`Batches::lend`].
+#[derive(Clone, Debug)]
+pub struct Batches(Source);
+
+#[derive(Clone, Debug)]
+enum Source {
+    Store(BufferSlice),
+    /// The chunk knows the aborted batches in place of the local log.
+    Bucket(SharedSlice, Arc<Chunk>),
 }
 
 impl Batches {
-    pub fn local(bytes: SharedSlice) -> Batches {
-        Batches { bytes, chunk: None }
+    pub fn local(bytes: BufferSlice) -> Batches {
+        Batches(Source::Store(bytes))
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        match &self.0 {
+            Source::Store(slice) => slice.bytes(),
+            Source::Bucket(slice, _) => slice.bytes(),
+        }
+    }
+
+    /// A part of the bytes that a client may leave unread for any time. It is either within what the tail
+    /// cache lends, or charged to the client's party. The caller has checked
+    /// [`Account::may_borrow_records`].
+    pub fn lend(
+        &self,
+        core: &mut Core,
+        log: LogId,
+        part: Range<usize>,
+        account: &Account,
+    ) -> SharedSlice {
+        match &self.0 {
+            Source::Store(slice) if core.store.lend_found(log, slice) => {
+                slice.lend().slice(part.start, part.len())
+            }
+            Source::Store(slice) => {
+                SharedSlice::from(slice.bytes()[part].to_vec()).charged_to(account)
+            }
+            Source::Bucket(slice, _) => slice.slice(part.start, part.len()).charged_to(account),
+        }
     }
 
     /// Whether one of these batches belongs to an aborted transaction.
@@ -91,10 +123,7 @@ fn read_bucket(
 
     match found {
         Ok(Some(Records { bytes, next, chunk })) => Ok(Read::Ready(
-            Batches {
-                bytes,
-                chunk: Some(chunk),
-            },
+            Batches(Source::Bucket(bytes, chunk)),
             Offset(next),
         )),
         Ok(None) => Ok(Read::Local(local_start)),
@@ -131,7 +160,7 @@ pub fn visit_aborted(
             first_offset,
         })
     };
-    if let Some(chunk) = batches.and_then(|it| it.chunk.as_ref()) {
+    if let Some(Batches(Source::Bucket(_, chunk))) = batches {
         for range in chunk.aborted_in(offsets.start.0..offsets.end.0) {
             visit(range.producer_id, range.first);
         }

@@ -98,6 +98,9 @@ impl Login<'_> {
             name: subject.principal.as_str().into(),
             is_super: subject.is_super && subject.principal != NODE_PRINCIPAL,
         });
+        if let Some(principal) = &named {
+            self.core.connections.set_principal(id, &principal.name);
+        }
         self.out.logged_in(id, named);
         self.set_subject(id, subject, valid_until_ns);
     }
@@ -217,7 +220,7 @@ impl Login<'_> {
         if connection.caller.is_raw {
             let request = Request {
                 connection: id,
-                sequence: connection.open_slot(None),
+                sequence: connection.open_slot(None, 0),
                 api_key: ApiKey::SaslAuthenticate,
                 version: 0,
                 correlation_id: 0,

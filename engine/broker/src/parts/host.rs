@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use highwater_base::account::{Account, Accounts};
 use highwater_base::coordinator::{Output, Ticket, WriteId};
 use highwater_base::disk::DiskError;
 use highwater_base::transaction::{Claim, Marker, ProducerEpoch};
@@ -79,13 +80,16 @@ pub trait Coordinator: Sized + 'static {
     }
     /// Whether a partition lacks records that its state depends on.
     fn has_lost_records(&self, partition: u32) -> bool;
+    /// Logs a warning if one is due about its limits. It follows each [`Input::Tick`].
+    fn warn(&mut self, _now: Now, _accounts: &Accounts) {}
     fn deadline_ns(&self) -> Option<u64>;
     fn step(&mut self, now: Now, input: Input<'_, Self>, out: &mut Outputs<Self>);
 }
 
 /// The input of a coordinator. A leading `u32` is a partition.
 pub enum Input<'a, C: Coordinator> {
-    Request(Ticket, C::Request),
+    /// With the party of a client that is still waiting.
+    Request(Ticket, C::Request, Option<Account>),
     Notice(C::Notice),
     /// The turn ends.
     Flush,
@@ -330,7 +334,7 @@ impl<C: Coordinator> Host<C> {
         // The coordinator rejects them now.
         let waiting = self.unconfirmed.remove(&partition);
         for (ticket, request) in waiting.into_iter().flat_map(|it| it.requests) {
-            self.step(cx.now, Input::Request(ticket, request));
+            self.pass_on(cx.now, ticket, request);
         }
     }
 
@@ -346,6 +350,7 @@ impl<C: Coordinator> Host<C> {
             .is_some_and(|at_ns| cx.now.reached(at_ns))
         {
             self.input(cx, Input::Tick);
+            self.coordinator.warn(cx.now, &cx.core.connections.accounts);
         }
         self.retry_loads(cx);
     }

@@ -13,6 +13,7 @@ mod forwarding;
 mod in_place;
 mod pauses;
 pub mod pending;
+mod producers;
 mod queued;
 #[cfg(test)]
 mod sequence_tests;
@@ -25,7 +26,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, ErrorCode, Now, Offset};
 use highwater_port::{ConnectionId, Outbox};
 use highwater_store::producer_state::UnknownProducers;
-use highwater_store::{AppendError, Appended, LogId};
+use highwater_store::{AppendError, Appended, LogId, Store};
 use highwater_wire::Acks;
 use highwater_wire::answer_text::shortened;
 
@@ -224,6 +225,23 @@ impl Produces {
         self.append_checked(core, policies, now, place, header, records)
     }
 
+    /// Whether the log takes records with the acknowledgement that the request wants.
+    #[inline]
+    fn check_takes(&mut self, core: &Core, place: &Place<'_>) -> Result<(), ErrorCode> {
+        core.check_writable(place.log)?;
+        match core.check_replicas(place.log) {
+            Err(too_few)
+                if self
+                    .pending
+                    .get_mut(place.key)
+                    .is_some_and(|it| it.acks == Acks::All) =>
+            {
+                Err(too_few)
+            }
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
     /// Appends a batch that was checked, with the header that the check made of its own. False when it has
     /// to wait for memory.
     fn append_checked(
@@ -236,13 +254,7 @@ impl Produces {
         records: &[u8],
     ) -> bool {
         let append_time = place.config.log_append_time.then_some(now.wall_ms);
-        let mut takes = core.check_writable(place.log);
-        if let Err(too_few) = core.check_replicas(place.log) {
-            let pending = self.pending.get_mut(place.key);
-            if pending.is_some_and(|pending| pending.acks == Acks::All) {
-                takes = takes.and(Err(too_few));
-            }
-        }
+        let takes = self.check_takes(core, place);
         let unknown = match place.is_oldest || mutant("B30") {
             true => UnknownProducers::StartAnywhere,
             false => UnknownProducers::StartAtZero,
@@ -272,8 +284,10 @@ impl Produces {
                 Err(refusal_of(&full))
             }
             Ok(header) => {
-                let store = &mut core.store;
-                match store.append_with(place.log, now, &header, records, append_time, unknown) {
+                let append = |store: &mut Store| {
+                    store.append_with(place.log, now, &header, records, append_time, unknown)
+                };
+                match self.append_charged(core, place, append) {
                     // On a full disk no write frees the memory.
                     Err(AppendError::NoMemory) if !core.store.lacks_room() => {
                         core.unpacking.await_memory(now);

@@ -59,16 +59,12 @@ impl Queues {
             post: Post::default(),
             memory: Allowance::new(limits.group_bytes.clone()),
             parts: Parts {
-                sessions: Sessions::new(limits.share_sessions.clone()),
+                sessions: Sessions::default(),
                 table: QueueTable::default(),
                 measurements: Measurements::default(),
             },
             deadline_ns: None,
         }
-    }
-
-    pub fn sessions(&self) -> &Allowance {
-        &self.parts.sessions.count
     }
 
     pub fn receive(&mut self, mail: QueueMail) {

@@ -6,11 +6,11 @@
 //! of its connection changes what it reads.
 
 use highwater_base::Now;
-use highwater_port::{CloseReason, ConnectionId, Frame, Outbox};
+use highwater_port::{CHARGED_BYTES_MIN, CloseReason, ConnectionId, Frame, Outbox};
 use highwater_wire::header::RequestHeader;
 use highwater_wire::{ApiKey, DecodeError, text};
 
-use crate::base::apis::Api;
+use crate::base::apis::{Api, ResponseSize};
 use crate::base::message::Message;
 use crate::base::request::{Admission, Arrived, Request};
 use crate::core::Core;
@@ -24,6 +24,17 @@ pub(crate) fn is_offered(core: &Core, api: ApiKey) -> bool {
     Api::of(api)
         .since
         .is_none_or(|version| core.cluster_version() >= version)
+}
+
+/// See [`ResponseSize::Small`]. Only a produce may be large itself: its batches have their own limit.
+pub(crate) fn has_small_response(frame: &[u8]) -> bool {
+    let key = frame
+        .first_chunk()
+        .and_then(|code| ApiKey::from_code(i16::from_be_bytes(*code)));
+    key.is_some_and(|key| {
+        Api::of(key).response == Some(ResponseSize::Small)
+            && (key == ApiKey::Produce || frame.len() < CHARGED_BYTES_MIN)
+    })
 }
 
 const ANNOUNCED: &str = "a frame comes on a connection that was announced";
@@ -40,6 +51,10 @@ impl Shard {
         let bytes = frame.bytes();
         let (core, quotas) = (&mut self.core, &mut self.policies.quotas);
         let (parsed, has_quotas) = (parse_header(core, bytes), core.has_quotas());
+        let sizes = &core.connections.response_sizes;
+        let held_bytes = parsed
+            .as_ref()
+            .map_or(0, |(_, key, _)| sizes.estimate(*key, bytes.len()));
         let mut connection = core.connections.get_mut(id).expect(ANNOUNCED);
         connection.caller.is_deferred = false;
         if now.reached(connection.caller.valid_until_ns) {
@@ -67,7 +82,7 @@ impl Shard {
         if let Some(deferred_ns) = connection.client.deferred_ns.take() {
             core.meters.arrived_ns = deferred_ns;
         }
-        let sequence = connection.open_slot(api.changes);
+        let sequence = connection.open_slot(api.changes, held_bytes);
         // Clients with one connection for everything would wait behind their own long poll.
         if api_key != ApiKey::Fetch {
             let mut cx = self.split(now, out).1;

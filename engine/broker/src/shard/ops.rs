@@ -181,6 +181,8 @@ impl Shard {
         CoreFigures {
             core: self.core.id.0,
             stopping: self.core.stop != Stop::Serving,
+            lacks_memory: self.core.store.lacks_memory(now),
+            holders: self.holders(),
             authorization: highwater_ops::access::ModeFigures {
                 mode: self.core.image.security.mode.name(),
                 conflict: self.core.image.mode_conflict(),

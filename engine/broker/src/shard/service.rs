@@ -5,12 +5,14 @@ mod messages;
 mod stopping;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use highwater_base::account::Accounts;
 use highwater_base::disk::{DiskCompletion, FileId};
 use highwater_base::{CoreId, Now};
 use highwater_port::{
     CloseReason, ConnectError, ConnectionClass, ConnectionId, ConnectionInfo, CoreGauges,
-    Diversion, Frame, FrameVerdict, Outbox, Service, UserSignal,
+    Diversion, Footprint, Frame, FrameVerdict, Outbox, Service, UserSignal,
 };
 use highwater_replication::{Effect, Replicator, Step};
 use highwater_wire::ApiKey;
@@ -29,10 +31,23 @@ use crate::owners::transactions;
 use crate::parts::host::{Event, MetadataEvent};
 use crate::parts::queues::mail::QueueMail;
 use crate::policies::guards::inquiries;
-use crate::shard::{Fetches, Shard};
+use crate::shard::{Fetches, Shard, admission};
 
 impl Service for Shard {
     type Message = Message;
+
+    fn accounts(&self) -> Arc<Accounts> {
+        Arc::clone(&self.core.connections.accounts)
+    }
+
+    fn footprint(&self, connection: ConnectionId) -> Footprint {
+        let state = self.core.connections.get(connection);
+        state.map(Connection::footprint).unwrap_or_default()
+    }
+
+    fn has_small_response(&self, frame: &[u8]) -> bool {
+        admission::has_small_response(frame)
+    }
 
     fn on_start(&mut self, now: Now, out: &mut Outbox<Message>) {
         self.core.store.take_attached(out.disk());
@@ -66,7 +81,8 @@ impl Service for Shard {
             return self.core.certify_peer(connection, info);
         }
         tracing::debug!(core = self.core.id.0, peer = %info.peer, "connection accepted");
-        let mut state = Connection::new(info.peer.ip());
+        let account = self.core.connections.accounts.of(info.party());
+        let mut state = Connection::new(info.peer.ip(), &account);
         state.client.info = Some(*info);
         self.core.connections.insert(connection, state);
         self.login(out).greet(connection, info);
@@ -284,7 +300,9 @@ impl Service for Shard {
             );
             return self.on_connection(now, connection, info, out);
         };
-        let mut state = Connection::arrived(info.peer.ip(), *travelling);
+        let party = travelling.account.party().clone();
+        let account = self.core.connections.accounts.of(party);
+        let mut state = Connection::arrived(info.peer.ip(), &account, *travelling);
         if state.session.is_some() {
             self.core.counters.fetch_sessions += 1;
         }
@@ -429,6 +447,9 @@ impl Service for Shard {
         self.split(now, out).1.notify(Event::Send);
         self.core.unpacking.end_turn(self.core.id, out);
         self.core.store.end_turn(now, out.disk());
+        if self.core.store.take_shortage() {
+            self.core.connections.accounts.note_short_cache(now);
+        }
         self.steering
             .end_turn(&mut self.core, &mut self.fetches, out);
         if self.core.stop != Stop::Serving {
@@ -437,6 +458,7 @@ impl Service for Shard {
         if !self.core.stop.holds_produces() {
             self.produces.end_turn(&self.core, out);
         }
+        self.core.connections.end_turn();
     }
 
     fn on_shutdown(&mut self, now: Now, out: &mut Outbox<Message>) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
+use highwater_base::account::Account;
 use highwater_base::batch_verifier::ExpectedBatches;
 use highwater_base::transaction::Isolation;
 use highwater_base::{CoreId, SharedSlice, TopicId};
@@ -21,6 +22,7 @@ const SPARE_ENTRIES_MAX: usize = 64;
 /// The part of a subscription that the owners of its partitions see.
 #[derive(Debug)]
 pub struct Subscriber {
+    pub account: Account,
     pub core: CoreId,
     /// The subscription on that core.
     pub key: Key,
@@ -35,13 +37,23 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
+    #[cfg(test)]
+    pub(crate) fn example(core: CoreId) -> Subscriber {
+        use highwater_base::account::{Accounts, Party};
+
+        let account = Accounts::of_one_core().of(Party::Peers);
+        Subscriber::new(account, core, Key::FIRST, Isolation::default(), None)
+    }
+
     pub(crate) fn new(
+        account: Account,
         core: CoreId,
         key: Key,
         isolation: Isolation,
         rack: Option<&str>,
     ) -> Subscriber {
         Subscriber {
+            account,
             core,
             key,
             isolation,

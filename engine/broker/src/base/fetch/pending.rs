@@ -228,6 +228,11 @@ impl PendingFetch {
         self.waited_for_position = false;
     }
 
+    /// About the memory of its lists.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.targets.capacity() * (size_of::<FetchTarget>() + size_of::<PartitionRead>())
+    }
+
     /// One of its partitions has changed.
     pub(crate) fn wake(&mut self, key: Key, woken: &mut Vec<Key>) {
         if !std::mem::replace(&mut self.dirty, true) {

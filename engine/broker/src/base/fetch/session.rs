@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use highwater_base::account::{Account, Charge, Resource};
 use highwater_base::limits::FETCH_SESSION_PARTITIONS_MAX;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_meta::image::LookupMap;
@@ -85,8 +86,11 @@ pub struct Revision {
 }
 
 /// The partitions a client fetches, and the offsets of each that it knows.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct FetchSession {
+    _charge: Charge,
+    /// For the most partitions that it has had, because its tables do not shrink.
+    partitions_charge: Charge,
     id: i32,
     next_epoch: i32,
     partitions: Vec<SessionPartition>,
@@ -120,11 +124,13 @@ impl FetchSession {
     /// Opens a session over the targets of a full fetch, which learn their places; `None` when there
     /// are too many.
     #[must_use]
-    pub fn open(id: i32, targets: &mut [FetchTarget]) -> Option<FetchSession> {
+    pub fn open(account: &Account, id: i32, targets: &mut [FetchTarget]) -> Option<FetchSession> {
         if targets.len() > FETCH_SESSION_PARTITIONS_MAX {
             return None;
         }
         let mut session = FetchSession {
+            _charge: account.charge(Resource::FetchSessions, 1),
+            partitions_charge: account.charge(Resource::FetchSessionPartitions, targets.len()),
             id,
             next_epoch: 1,
             partitions: Vec::with_capacity(targets.len()),
@@ -154,6 +160,20 @@ impl FetchSession {
     #[must_use]
     pub fn partition_count(&self) -> usize {
         self.partitions.len()
+    }
+
+    /// Charges the partitions that were added. False if the party has no room for them.
+    #[inline]
+    pub fn charge_growth(&mut self, partitions_max: usize) -> bool {
+        let charge = &mut self.partitions_charge;
+        if self.partitions.len() <= charge.amount() {
+            return true;
+        }
+        let has_room = charge
+            .account()
+            .has_room(Resource::FetchSessionPartitions, partitions_max);
+        charge.set(self.partitions.len());
+        has_room
     }
 
     /// Accepts the next request of the session.
@@ -244,7 +264,13 @@ impl FetchSession {
 
 #[cfg(test)]
 mod tests {
+    use highwater_base::account::{Accounts, Party};
+
     use super::*;
+
+    fn account() -> Account {
+        Accounts::of_one_core().of(Party::Peers)
+    }
 
     fn target(topic: &str, partition: i32, offset: i64) -> FetchTarget {
         FetchTarget::example(topic, partition, offset)
@@ -260,7 +286,8 @@ mod tests {
 
     #[test]
     fn a_session_advances_by_one_and_only_under_its_id() {
-        let mut session = FetchSession::open(7, &mut [target("a", 0, 0)]).expect("small");
+        let mut session =
+            FetchSession::open(&account(), 7, &mut [target("a", 0, 0)]).expect("small");
         assert_eq!(
             session.advance(8, 1),
             Err(ErrorCode::FetchSessionIdNotFound)
@@ -275,7 +302,8 @@ mod tests {
 
     #[test]
     fn only_news_is_reported() {
-        let mut session = FetchSession::open(7, &mut [target("a", 0, 0)]).expect("small");
+        let mut session =
+            FetchSession::open(&account(), 7, &mut [target("a", 0, 0)]).expect("small");
         assert!(session.report(&target("a", 0, 0), upto(5)));
         assert!(!session.report(&target("a", 0, 0), upto(5)));
         assert!(session.report(&target("a", 0, 0), upto(6)));
@@ -284,7 +312,7 @@ mod tests {
     #[test]
     fn partitions_are_updated_forgotten_and_rotated() {
         let mut targets = [target("a", 0, 0), target("a", 1, 0), target("b", 0, 0)];
-        let mut session = FetchSession::open(7, &mut targets).expect("small");
+        let mut session = FetchSession::open(&account(), 7, &mut targets).expect("small");
         session.update(&mut target("a", 1, 50)).expect("known");
         session.forget(&target("a", 0, 0).name);
         let first: Vec<i64> = session
@@ -303,7 +331,7 @@ mod tests {
     fn what_was_reported_is_remembered_of_the_right_partition_after_changes() {
         let mut targets: Vec<FetchTarget> = (0..4).map(|at| target("a", at, 0)).collect();
         targets.push(target("a", 2, 7));
-        let mut session = FetchSession::open(7, &mut targets).expect("small");
+        let mut session = FetchSession::open(&account(), 7, &mut targets).expect("small");
         let places: Vec<u32> = targets.iter().map(|target| target.session_place).collect();
         assert_eq!(places, [0, 1, 2, 3, 2], "named twice, kept once");
         assert!(session.report(&targets[3], upto(5)));
@@ -330,7 +358,7 @@ mod tests {
         let all = FETCH_SESSION_PARTITIONS_MAX as i32;
         let named = |partition| target("a", partition, 0);
         let mut targets: Vec<FetchTarget> = (0..all).map(named).collect();
-        let mut session = FetchSession::open(7, &mut targets).expect("just allowed");
+        let mut session = FetchSession::open(&account(), 7, &mut targets).expect("just allowed");
         for partition in (0..all).rev() {
             session.update(&mut named(partition)).expect("known");
             assert!(session.report(&targets[partition as usize], upto(1)));

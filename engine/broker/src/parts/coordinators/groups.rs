@@ -9,6 +9,7 @@ mod topic_access;
 
 use std::convert::Infallible;
 
+use highwater_base::account::Accounts;
 use highwater_base::coordinator::WriteId;
 use highwater_base::transaction::{Claim, Marker};
 use highwater_base::{ErrorCode, Now};
@@ -110,22 +111,25 @@ impl Coordinator for GroupCoordinator {
             .any(|it| it.partition == partition)
     }
 
+    fn warn(&mut self, now: Now, accounts: &Accounts) {
+        if self.take_memory_warning(now) {
+            client_state::warn_of_groups(&self.memory, accounts);
+        }
+    }
+
     fn deadline_ns(&self) -> Option<u64> {
         self.next_deadline_ns()
     }
 
     fn step(&mut self, now: Now, input: Input<'_, Self>, out: &mut Vec<Output>) {
         match input {
-            Input::Request(ticket, request) => self.handle(now, ticket, request, out),
+            Input::Request(ticket, request, account) => {
+                self.handle_for(account, now, ticket, request, out)
+            }
             Input::Flush | Input::Changed(_) => {}
             Input::Metadata(event, core) => follow_metadata(self, now, event, core, out),
             Input::Forget(ticket) => self.forget(ticket),
-            Input::Tick => {
-                self.tick(now, out);
-                if self.take_memory_warning(now) {
-                    client_state::warn_of_groups(&self.memory);
-                }
-            }
+            Input::Tick => self.tick(now, out),
             Input::Partitions(offsets_partitions) => {
                 self.set_config(GroupConfig {
                     offsets_partitions,

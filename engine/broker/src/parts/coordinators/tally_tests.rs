@@ -89,7 +89,7 @@ impl Coordinator for Tallies {
 
     fn step(&mut self, now: Now, input: Input<'_, Self>, out: &mut Outputs<Self>) {
         match input {
-            Input::Request(ticket, key) => {
+            Input::Request(ticket, key, _) => {
                 let partition = partition_of_key(&key, PARTITIONS);
                 let here = self.partition(partition);
                 if let Err(error) = here.phase.check_active() {
@@ -133,7 +133,7 @@ fn send(node: &mut TestNode, keys: &str) -> ConnectionId {
     let state = host.service.core.connections.get_mut(connection);
     let request = Request {
         connection,
-        sequence: state.expect("it is open").open_slot(None),
+        sequence: state.expect("it is open").open_slot(None, 0),
         api_key: ApiKey::Heartbeat,
         version: 0,
         correlation_id: 0,

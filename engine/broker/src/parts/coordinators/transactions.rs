@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use highwater_base::account::{Accounts, Resource};
 use highwater_base::partitioning::partition_of_key;
 use highwater_base::{ErrorCode, Now};
 use highwater_membership::version::ARCHIVE;
@@ -139,13 +140,28 @@ impl Coordinator for TransactionCoordinator {
         self.corrupt_partitions().any(|it| it == partition)
     }
 
+    fn warn(&mut self, now: Now, accounts: &Accounts) {
+        if let Some(totals) = self.take_warning(now) {
+            tracing::warn!(
+                most_ids = client_state::largest_holders(accounts, Resource::TransactionalIds),
+                evicted = totals.evicted,
+                rejected = totals.rejected,
+                "transactional ids are near transactional_ids_max or transactional_id_memory_bytes: the \
+                 longest idle ones are evicted, and requests are rejected if none is idle; raise these \
+                 limits, or lower transactional.id.expiration.ms"
+            );
+        }
+    }
+
     fn deadline_ns(&self) -> Option<u64> {
         TransactionCoordinator::deadline_ns(self)
     }
 
     fn step(&mut self, now: Now, input: Input<'_, Self>, out: &mut Vec<Output>) {
         match input {
-            Input::Request(ticket, request) => self.handle(now, ticket, request, out),
+            Input::Request(ticket, request, account) => {
+                self.handle_for(account, now, ticket, request, out)
+            }
             Input::Notice(Notice::Marked(id)) => self.marked(now, &id, out),
             Input::Notice(Notice::Hold { limit_ms }) => self.hold(now, limit_ms, out),
             Input::Notice(Notice::Release) => self.release(now, out),
@@ -193,15 +209,6 @@ impl Coordinator for TransactionCoordinator {
                 Err(error) => out.push(Output::LossNotAccepted { partition, error }),
             },
             Input::StartMoved(partition, offset) => self.start_moved(partition, offset),
-        }
-        if let Some(totals) = self.take_warning(now) {
-            tracing::warn!(
-                evicted = totals.evicted,
-                rejected = totals.rejected,
-                "transactional ids are near transactional_ids_max or transactional_id_memory_bytes: the \
-                 longest idle ones are evicted, and requests are rejected if none is idle; raise these \
-                 limits, or lower transactional.id.expiration.ms"
-            );
         }
     }
 }

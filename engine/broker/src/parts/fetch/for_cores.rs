@@ -66,7 +66,7 @@ impl Packing<'_> {
             .pieces
             .extend(self.reader.found.drain(..).map(|piece| lend(core, piece)));
         if let Some(it) = self.reader.shared.take() {
-            parcel.pieces.push(ForeignPiece::Memory(it.bytes));
+            parcel.pieces.push(ForeignPiece::Memory(it));
         }
         let counted = Volume::of(interest.position, &read).beyond(unsent);
         core.count_out(log, counted.records, counted.bytes);

@@ -168,7 +168,7 @@ mod tests {
             log,
             source,
             position,
-            Default::default(),
+            &crate::base::fetch::mail::Subscriber::example(highwater_base::CoreId(0)),
             ReadBounds::new(1 << 20),
         );
         format!("{read:?} {:?}", reader.found)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::Isolation;
-use highwater_base::{Epoch, ErrorCode, Offset};
+use highwater_base::{Epoch, ErrorCode, Offset, SharedSlice};
 use highwater_port::SendPiece;
 use highwater_store::{LogId, ReadError, ReadPiece};
 use highwater_wire::fetch::AbortedTransaction;
@@ -74,7 +74,9 @@ pub(super) struct Reader {
     /// The pieces of the last read, which its caller takes.
     pub found: Vec<ReadPiece>,
     /// Its records instead, if they are not in the store.
-    pub shared: Option<Batches>,
+    pub shared: Option<SharedSlice>,
+    /// The same before they are lent.
+    batches: Option<Batches>,
 }
 
 impl Reader {
@@ -93,17 +95,21 @@ impl Reader {
             Some(rack) => source_of(core, log, (rack, position.offset, interest.stays)),
             None => Source::Leader,
         };
-        let mut read = self.read_from(core, log, source, position, subscriber.isolation, *bounds);
+        let mut read = self.read_from(core, log, source, position, subscriber, *bounds);
         bounds.spend(read.bytes);
         if subscriber.isolation == Isolation::ReadCommitted && read.bytes > 0 {
             let start = aborted.len();
             let offsets = Offset(position.offset)..Offset(read.next_offset);
-            reader::visit_aborted(core, log, self.shared.as_ref(), offsets, |it| {
+            reader::visit_aborted(core, log, self.batches.as_ref(), offsets, |it| {
                 aborted.push(it)
             });
             if aborted.len() > start {
                 read.aborted = (start as u32, aborted.len() as u32);
             }
+        }
+        if let Some(batches) = &self.batches {
+            self.shared = Some(batches.lend(core, log, 0..read.bytes, &subscriber.account));
+            self.batches = None;
         }
         if !read.is_urgent() {
             self.watches.add(core, log, subscriber, interest, &read);
@@ -118,37 +124,36 @@ impl Reader {
         log: LogId,
         source: Source,
         position: Position,
-        isolation: Isolation,
+        subscriber: &Subscriber,
         bounds: ReadBounds,
     ) -> PartitionRead {
         let mut read = read_ends(core, log, source, position);
         if !read.is_urgent() {
-            let end = read.ends.for_reader(isolation);
+            let end = read.ends.for_reader(subscriber.isolation);
             let budget = bounds.bytes_max.min(position.bytes_max());
             let offset = Offset(position.offset);
-            // A response that is full causes no request to the bucket.
-            let is_full = budget == 0 && !bounds.at_least_one;
-            let seek = if is_full {
-                Seek::Local
-            } else {
-                Seek::Bytes(budget)
-            };
-            match reader::read(core, log, offset, seek) {
-                Ok(Read::Local(_)) => {}
-                _ if source == Source::Follower => {
+            if !reader::is_local(core, log, offset) {
+                if source == Source::Follower {
                     return PartitionRead::failed(ErrorCode::OffsetNotAvailable);
                 }
-                other => {
-                    return self.take_shared(
-                        other,
-                        offset,
-                        ReadBounds {
-                            bytes_max: budget,
-                            ..bounds
-                        },
-                        read,
-                    );
-                }
+                let bounds = ReadBounds {
+                    bytes_max: budget,
+                    ..bounds
+                };
+                // Neither a full response nor a party without room causes a request to the bucket.
+                let has_room =
+                    (budget > 0 || bounds.at_least_one) && subscriber.account.may_borrow_records();
+                let seek = if has_room {
+                    Seek::Bytes(budget)
+                } else {
+                    Seek::Local
+                };
+                return self.take_shared(
+                    reader::read(core, log, offset, seek),
+                    offset,
+                    bounds,
+                    read,
+                );
             }
 
             let outcome = if end < read.ends.high_watermark {
@@ -190,12 +195,12 @@ impl Reader {
         read.next_offset = offset.0;
         let fits = |bytes| bounds.at_least_one || bytes <= bounds.bytes_max;
         match result {
-            Ok(Read::Ready(batches, next)) if fits(batches.bytes.len()) => {
-                read.bytes = batches.bytes.len();
+            Ok(Read::Ready(batches, next)) if fits(batches.bytes().len()) => {
+                read.bytes = batches.bytes().len();
                 read.pieces_count = 1;
                 read.next_offset = next.0;
                 read.more = true;
-                self.shared = Some(batches);
+                self.batches = Some(batches);
             }
             Ok(Read::Pending) if fits(1) => {
                 read.locating = true;

@@ -14,6 +14,7 @@ use super::foreign_files::ForeignFiles;
 use super::nearest::stays;
 use super::partition::sent;
 use super::table::Fetches;
+use crate::base::client_state::SUBSCRIBED_BYTES;
 use crate::base::fetch::mail::{FetchMail, FetchPart, Interest, Parcel, Subscriber};
 use crate::base::fetch::pending::{FetchState, PartitionRead, PendingFetch};
 use crate::base::fetch::session::{FetchTarget, PartitionName};
@@ -81,6 +82,7 @@ impl Fetches {
         fetch.outstanding = missing;
         let key = self.pending.insert(fetch);
         subscription.fetch = Some(key);
+        let unadmitted = subscription.partitions.len() - subscription.admitted.amount();
         if missing == 0 || mutant("F05") {
             self.read_round(cx, key);
         }
@@ -89,6 +91,10 @@ impl Fetches {
             let connection = connection.expect("its request has just come");
             connection.fetches.push(key);
             connection.expect_bytes(request.sequence, fetch.bytes_max);
+            connection.hold_bytes(
+                request.sequence,
+                fetch.heap_bytes() + unadmitted * SUBSCRIBED_BYTES,
+            );
         }
     }
 
@@ -122,7 +128,7 @@ impl Fetches {
             read.pieces_start = fetch.pieces.len();
             fetch.pieces.extend(self.reader.found.drain(..).map(sent));
             if let Some(it) = self.reader.shared.take() {
-                fetch.pieces.push(SendPiece::Shared(it.bytes));
+                fetch.pieces.push(SendPiece::Shared(it));
             }
             bytes_left = bytes_left.saturating_sub(read.bytes);
             subscription.partitions[target.place as usize].learn(cx.core.id, target.position, read);
@@ -405,12 +411,7 @@ mod tests {
         };
         part.interest.position = FetchTarget::example("", 0, offset).position;
         let message = Message::Fetch(FetchMail::Read {
-            subscriber: Arc::new(Subscriber::new(
-                OTHER_CORE,
-                Key::FIRST,
-                Default::default(),
-                None,
-            )),
+            subscriber: Arc::new(Subscriber::example(OTHER_CORE)),
             bytes_max: 1 << 20,
             parcel: Box::new(Parcel {
                 parts: vec![part],

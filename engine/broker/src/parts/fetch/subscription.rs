@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use highwater_base::account::{Charge, Resource};
 use highwater_base::{CoreId, ErrorCode, LookupMap};
 
 use crate::base::fetch::mail::{Subscriber, Volume};
@@ -84,12 +85,13 @@ pub struct Subscription {
     pub(super) is_outdated: bool,
     pub(super) refresh_at_ns: u64,
     /// What it counts for in the node's limit.
-    pub(super) admitted: usize,
+    pub(super) admitted: Charge,
 }
 
 impl Subscription {
     pub(super) fn new(subscriber: Subscriber) -> Subscription {
         Subscription {
+            admitted: subscriber.account.charge(Resource::SubscribedPartitions, 0),
             subscriber: Arc::new(subscriber),
             partitions: Vec::new(),
             places: LookupMap::default(),
@@ -101,7 +103,6 @@ impl Subscription {
             news_received: 0,
             is_outdated: false,
             refresh_at_ns: 0,
-            admitted: 0,
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_base::ErrorCode;
-use highwater_base::allowance::NodeLimit;
+use highwater_base::account::Resource;
 use highwater_base::buffer::costs::copied_bytes;
 use highwater_base::prng::Prng;
 use highwater_meta::MetadataRecord;
@@ -216,7 +216,7 @@ fn a_parked_fetch_learns_at_once_of_a_lost_right_and_of_a_deleted_topic() {
 #[test]
 fn consumers_beyond_the_limit_of_subscriptions_are_served_and_displace_nobody() {
     let mut node = TestNode::new(2, &[("orders", 100)]);
-    node.shard(0).fetches.subscriptions = Subscriptions::new(NodeLimit::of_one_core(128));
+    node.shard(0).fetches.subscriptions = Subscriptions::new(128);
     let mut consumers = [(); 2].map(|()| Consumer::new(&mut node, 100, true));
     for partition in 0..4 {
         consumers
@@ -229,13 +229,17 @@ fn consumers_beyond_the_limit_of_subscriptions_are_served_and_displace_nobody() 
             [Some(BATCH_BYTES); 2]
         );
     }
+    let accounts = std::sync::Arc::clone(&node.shard(0).core.connections.accounts);
     let subscriptions = &node.shard(0).fetches.subscriptions;
     assert_eq!(
-        (subscriptions.partitions.own(), subscriptions.rejections),
+        (
+            accounts.used(Resource::SubscribedPartitions),
+            subscriptions.rejections
+        ),
         (100, 5)
     );
     consumers.iter().for_each(|it| node.disconnect(0, it.id));
-    assert_eq!(node.shard(0).fetches.subscriptions.partitions.own(), 0);
+    assert_eq!(accounts.used(Resource::SubscribedPartitions), 0);
 }
 
 #[test]

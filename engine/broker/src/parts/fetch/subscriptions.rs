@@ -1,7 +1,7 @@
 //! The subscriptions of a core: which ones stay with their connections between fetches, and for how long
 //! their knowledge counts.
 
-use highwater_base::allowance::{Allowance, NodeLimit};
+use highwater_base::account::{Need, Resource};
 use highwater_base::limits::TOPIC_NAME_BYTES_MAX;
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::Isolation;
@@ -49,18 +49,18 @@ pub(crate) fn end_session(core: &mut Core, request: &Request) {
 #[derive(Debug)]
 pub struct Subscriptions {
     pub(super) open: Slab<Subscription>,
-    /// The sum of their `admitted`, within the node's limit.
-    pub partitions: Allowance,
+    /// The node's limit on the sum of their `admitted`.
+    pub partitions_max: usize,
     /// How often a subscription ended with its fetch for lack of room.
     pub rejections: u64,
 }
 
 impl Subscriptions {
     #[must_use]
-    pub fn new(limit: NodeLimit) -> Subscriptions {
+    pub fn new(partitions_max: usize) -> Subscriptions {
         Subscriptions {
             open: Slab::default(),
-            partitions: Allowance::new(limit),
+            partitions_max,
             rejections: 0,
         }
     }
@@ -74,17 +74,24 @@ impl Subscriptions {
         isolation: Isolation,
         rack: Option<&str>,
     ) -> Key {
-        let mut kept = core
+        let connection = core
             .connections
             .get_mut(connection)
-            .and_then(|it| it.subscription.take());
+            .expect("its request has just come");
+        let mut kept = connection.subscription.take();
         let unfit = kept.take_if(|key| {
             let subscriber = &self.get(*key).subscriber;
             subscriber.isolation != isolation || subscriber.rack.as_deref() != rack
         });
         self.close(unfit);
         let key = kept.unwrap_or_else(|| {
-            let subscriber = Subscriber::new(core.id, self.open.next_key(), isolation, rack);
+            let subscriber = Subscriber::new(
+                connection.account().clone(),
+                core.id,
+                self.open.next_key(),
+                isolation,
+                rack,
+            );
             self.open.insert(Subscription::new(subscriber))
         });
         let subscription = self.get(key);
@@ -110,7 +117,7 @@ impl Subscriptions {
             .get_mut(fetch.subscription)
             .expect("the fetch has borrowed it");
         subscription.unlist(fetch);
-        let added = &subscription.partitions[subscription.admitted..];
+        let added = &subscription.partitions[subscription.admitted.amount()..];
         let growth = added.len();
         if growth > 0 {
             let unreadable = count_unreadable(fetch);
@@ -125,16 +132,23 @@ impl Subscriptions {
         }
         let is_wasteful =
             subscription.partitions.len() > 2 * fetch.wanted_partitions + UNWANTED_MAX;
-        let lacks_room = growth > 0 && self.partitions.used() + growth > self.partitions.max();
+        let lacks_room = growth > 0 && {
+            let held = subscription
+                .admitted
+                .account()
+                .held(Resource::SubscribedPartitions);
+            let used = core
+                .connections
+                .accounts
+                .used(Resource::SubscribedPartitions);
+            !Need::New.is_admitted(held + growth - 1, used + growth - 1, self.partitions_max)
+        };
         if lacks_room || is_wasteful {
             self.rejections += u64::from(lacks_room);
             self.close(Some(fetch.subscription));
             return true;
         }
-        if growth > 0 {
-            subscription.admitted += growth;
-            self.partitions.set(self.partitions.own() + growth);
-        }
+        subscription.admitted.add(growth);
         let connection = core.connections.get_mut(fetch.request.connection);
         let connection = connection.expect("a fetch ends with its connection");
         self.close(connection.subscription.replace(fetch.subscription));
@@ -149,9 +163,8 @@ impl Subscriptions {
     /// Ends a subscription, if there is one.
     #[inline]
     pub fn close(&mut self, key: Option<Key>) {
-        if let Some(subscription) = key.and_then(|key| self.open.remove(key)) {
-            self.partitions
-                .set(self.partitions.own() - subscription.admitted);
+        if let Some(key) = key {
+            self.open.remove(key);
         }
     }
 }

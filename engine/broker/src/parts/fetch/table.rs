@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::Arc;
 
-use highwater_base::allowance::NodeLimit;
 use highwater_security::authorizer::Mode;
 use highwater_store::LogId;
 
@@ -12,6 +11,7 @@ use super::foreign_files::ForeignFiles;
 use super::partition::Reader;
 use super::subscriptions::Subscriptions;
 use super::watches::Fired;
+use crate::base::client_state::{SESSION_PARTITION_BYTES, SUBSCRIBED_BYTES};
 use crate::base::fetch::mail::{Parcel, Parcels};
 use crate::base::fetch::pending::PendingFetch;
 use crate::base::per_core::PerCore;
@@ -19,12 +19,16 @@ use crate::base::request::Request;
 use crate::base::slab::{Key, Slab};
 use crate::core::Core;
 
+/// A core keeps entries for reuse until their lists have this much memory.
+const SPARE_BYTES_MAX: usize = 4 << 20;
+
 /// See the module.
 #[derive(Debug)]
 pub struct Fetches {
     pub(super) pending: Slab<PendingFetch>,
     /// Entries that are used again.
     spares: Vec<PendingFetch>,
+    spare_bytes: usize,
     /// When long polls end, on the monotonic clock; those of fetches that are gone are stale.
     pub(super) deadlines: BinaryHeap<Reverse<(u64, Key)>>,
     /// To be looked at when the turn ends.
@@ -47,10 +51,11 @@ pub struct Fetches {
 
 impl Fetches {
     #[must_use]
-    pub fn new(subscribed_partitions: NodeLimit) -> Fetches {
+    pub fn new(subscribed_partitions: usize) -> Fetches {
         Fetches {
             pending: Slab::default(),
             spares: Vec::new(),
+            spare_bytes: 0,
             deadlines: BinaryHeap::new(),
             woken: Vec::new(),
             subscriptions: Subscriptions::new(subscribed_partitions),
@@ -80,12 +85,18 @@ impl Fetches {
     pub fn entry(&mut self, core: &Core, request: Request) -> PendingFetch {
         let spare = self.spares.pop();
         let mut fetch = spare.unwrap_or_else(|| PendingFetch::new(request));
+        self.spare_bytes -= fetch.heap_bytes();
         fetch.begin(request, core.meters.arrived_ns);
         fetch
     }
 
     /// Keeps an entry's memory for another request.
     pub fn recycle(&mut self, mut fetch: PendingFetch) {
+        if self.spare_bytes > SPARE_BYTES_MAX {
+            return;
+        }
+        self.spare_bytes += fetch.heap_bytes();
+
         fetch.targets.clear();
         fetch.reads.clear();
         fetch.local.clear();
@@ -97,6 +108,12 @@ impl Fetches {
     #[must_use]
     pub fn unnamed_topic(&self) -> Arc<str> {
         Arc::clone(&self.unnamed_topic)
+    }
+
+    /// The node's limit on the partitions of all sessions, which get as much memory as subscriptions.
+    #[must_use]
+    pub fn session_partitions_max(&self) -> usize {
+        self.subscriptions.partitions_max * (SUBSCRIBED_BYTES / SESSION_PARTITION_BYTES)
     }
 
     /// An id that no session of any core has had for long.

@@ -5,7 +5,7 @@
 use highwater_base::coordinator::Ticket;
 use highwater_base::mutants::mutant;
 
-use super::{Coordinator, Host, Input};
+use super::{Coordinator, Host};
 use crate::parts::host::HostContext;
 
 /// The waiting reads of one partition.
@@ -29,7 +29,7 @@ impl<C: Coordinator> Host<C> {
                     .or_insert(Waiting { requests, covered });
                 waiting.requests.push((ticket, request));
             }
-            Some(_) | None => self.step(cx.now, Input::Request(ticket, request)),
+            Some(_) | None => self.pass_on(cx.now, ticket, request),
         }
     }
 
@@ -53,7 +53,7 @@ impl<C: Coordinator> Host<C> {
             .requests
             .drain(..waiting.covered.take().unwrap_or(0))
         {
-            self.step(cx.now, Input::Request(ticket, request));
+            self.pass_on(cx.now, ticket, request);
         }
         if !waiting.requests.is_empty() {
             self.unconfirmed.insert(partition, waiting);

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use highwater_base::account::Account;
 use highwater_base::coordinator::Ticket;
-use highwater_base::{CoreId, ErrorCode};
+use highwater_base::{CoreId, ErrorCode, Now};
 
 use super::{Coordinator, Host, Input};
 use crate::base::message::{Message, ReplyTo};
@@ -20,7 +21,7 @@ use crate::policies::guards::calls::Caller;
 
 /// Between the hosts of two cores. A number beside a request or response is its index in the gather.
 pub enum Mail<C: Coordinator> {
-    Requests(u64, Vec<(u32, C::Request)>),
+    Requests(u64, Vec<(u32, C::Request)>, Option<Account>),
     /// Some of the responses; every request gets one.
     Responses(u64, Vec<(u32, C::Response)>),
     /// The client has disconnected.
@@ -29,7 +30,7 @@ pub enum Mail<C: Coordinator> {
 
 /// Who waits for a response.
 pub(super) enum Origin<R> {
-    Client(ReplyTo),
+    Client(ReplyTo, Option<Account>),
     Call(Caller, fn(&mut HostContext<'_>, Caller, R)),
 }
 
@@ -156,7 +157,8 @@ impl<C: Coordinator> Host<C> {
         }
         self.fill(cx, key.to_ticket(), rejections);
         for (owner, parts) in by_core {
-            self.send(cx, owner, Mail::Requests(key.to_ticket(), parts));
+            let account = cx.core.connections.account(request.connection).cloned();
+            self.send(cx, owner, Mail::Requests(key.to_ticket(), parts, account));
         }
     }
 
@@ -170,13 +172,16 @@ impl<C: Coordinator> Host<C> {
     /// Handles mail from the host of a core.
     pub fn receive(&mut self, cx: &mut HostContext<'_>, from: CoreId, mail: Mail<C>) {
         match mail {
-            Mail::Requests(ticket, parts) => {
+            Mail::Requests(ticket, parts, account) => {
                 for (index, request) in parts {
-                    let key = self.pending.insert(Origin::Client(ReplyTo {
+                    let reply_to = ReplyTo {
                         core: from,
                         ticket,
                         index,
-                    }));
+                    };
+                    let key = self
+                        .pending
+                        .insert(Origin::Client(reply_to, account.clone()));
                     self.by_sender.insert((from, ticket, key));
                     self.admit(cx, Ticket(key.to_ticket()), request);
                 }
@@ -209,6 +214,15 @@ impl<C: Coordinator> Host<C> {
         self.drive(cx);
     }
 
+    /// Gives the coordinator a request that waits for nothing else.
+    pub(super) fn pass_on(&mut self, now: Now, ticket: Ticket, request: C::Request) {
+        let account = match self.pending.get_mut(Key::from_ticket(ticket.0)) {
+            Some(Origin::Client(_, account)) => account.clone(),
+            Some(Origin::Call(..)) | None => None,
+        };
+        self.step(now, Input::Request(ticket, request, account));
+    }
+
     pub(super) fn respond(
         &mut self,
         cx: &mut HostContext<'_>,
@@ -217,7 +231,7 @@ impl<C: Coordinator> Host<C> {
     ) {
         let key = Key::from_ticket(ticket.0);
         let reply_to = match self.pending.remove(key) {
-            Some(Origin::Client(reply_to)) => reply_to,
+            Some(Origin::Client(reply_to, _)) => reply_to,
             Some(Origin::Call(caller, reply)) => return reply(cx, caller, response),
             // The client has disconnected.
             None => return,

@@ -1,7 +1,7 @@
 //! Batches for partitions of other cores: one message goes to each owner, and returns with the results.
 
 use highwater_base::{CoreId, ErrorCode, Now};
-use highwater_port::Outbox;
+use highwater_port::{ConnectionId, Outbox};
 use highwater_wire::Acks;
 
 use super::pending::ProduceOrigin;
@@ -36,6 +36,7 @@ impl Forwards {
                 .inspect(|it| self.spare_parts -= it.parts.capacity());
             spare.unwrap_or_else(|| {
                 Box::new(Forward {
+                    account: None,
                     ticket: 0,
                     acks: Acks::All,
                     arrived_ns: 0,
@@ -54,8 +55,19 @@ impl Forwards {
     }
 
     /// Sends the batches of the current request.
-    pub fn send(&mut self, core: &Core, key: Key, acks: Acks, out: &mut Outbox<Message>) {
+    pub fn send(
+        &mut self,
+        core: &Core,
+        connection: ConnectionId,
+        key: Key,
+        acks: Acks,
+        out: &mut Outbox<Message>,
+    ) {
+        let account = core.connections.account(connection);
         for (owner, mut forward) in self.open.drain() {
+            if forward.account.as_ref() != account {
+                forward.account = account.cloned();
+            }
             forward.ticket = key.to_ticket();
             forward.acks = acks;
             forward.arrived_ns = core.meters.arrived_ns;
@@ -90,8 +102,10 @@ impl Produces {
             .iter()
             .map(|part| ProduceResult::pending(part.index, part.partition));
         pending.results.extend(results);
+        let mut parts = std::mem::take(&mut forward.parts);
+        pending.forward = Some(forward);
         let key = self.begin(pending);
-        for (index, part) in forward.parts.iter().enumerate() {
+        for (index, part) in parts.iter().enumerate() {
             let index = index as u32;
             core.counters.forwarded_bytes += part.records.len() as u64;
             let Some(entry) = core.table.by_id(part.topic_id).cloned() else {
@@ -109,8 +123,10 @@ impl Produces {
             }
         }
         // This releases the receive buffer of the sender.
-        forward.parts.clear();
-        waiting(&mut self.pending, key).forward = Some(forward);
+        parts.clear();
+        if let Some(forward) = &mut waiting(&mut self.pending, key).forward {
+            forward.parts = parts;
+        }
         self.finish(core, key, out);
     }
 

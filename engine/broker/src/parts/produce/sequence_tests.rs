@@ -133,8 +133,9 @@ fn rejections_move_with_their_connection() {
         let connections = &mut test.node.shard(0).core.connections;
         let connection = connections.get_mut(test.client).expect("connected");
         let peer = connection.peer;
-        let left = std::mem::replace(connection, Connection::new(peer));
-        *connection = Connection::arrived(peer, Travelling::from(left));
+        let account = connection.account().clone();
+        let left = std::mem::replace(connection, Connection::new(peer, &account));
+        *connection = Connection::arrived(peer, &account, Travelling::from(left));
         assert_eq!(test.send(&[2]), [RETRY]);
     }
 }

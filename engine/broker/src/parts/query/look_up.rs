@@ -32,7 +32,7 @@ pub(super) fn look_up(
             Ok(Read::Local(start)) if start > from => search.from = start,
             Ok(Read::Local(_)) => {}
             Ok(Read::Ready(batches, _)) => {
-                match visit(core, reply_to, log, &mut search, batches.bytes.bytes()) {
+                match visit(core, reply_to, log, &mut search, batches.bytes()) {
                     Ok(Visited::All) => continue,
                     Ok(Visited::GoesOnLater) => return None,
                     Err(code) => return Some(QueryResult::Error(code)),

@@ -71,7 +71,7 @@ impl Chunks {
         match reader::read(cx.core, log, Offset(offset), Seek::Bytes(READ_BYTES))? {
             Read::Local(_) => {
                 let bytes = self.read_local(cx, queue, (log, partition), offset)?;
-                Ok(bytes.map(|it| Batches::local(it.lend())))
+                Ok(bytes.map(Batches::local))
             }
             Read::Ready(batches, _) => Ok(Some(batches)),
             Read::Pending => Ok(None),

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use highwater_base::account::{Account, Charge, Need};
 use highwater_base::allowance::Allowance;
 use highwater_base::{CoreId, ErrorCode, Now, SharedSlice};
-use highwater_groups::{Acknowledgement, Acquired, Holder, QueueCall, Rejection};
+use highwater_groups::{Acknowledgement, Acquired, Holder, QueueCall, Rejection, has_group_bytes};
 use highwater_port::{ConnectionId, Outbox};
 use highwater_security::authorizer::Subject;
 use highwater_transactions::call::{Address, Call};
@@ -22,6 +23,7 @@ pub struct ShareRequest {
     pub request: Request,
     /// That of the connection.
     pub core: CoreId,
+    pub account: Account,
     pub subject: Option<Arc<Subject>>,
     pub group: Arc<str>,
     pub member: Arc<str>,
@@ -74,6 +76,7 @@ pub enum ToQueue {
     Acquire {
         demand: Demand,
         is_new: bool,
+        account: Account,
     },
     /// The session was woken, and wants no records now.
     Pass,
@@ -157,10 +160,15 @@ impl QueueContext<'_> {
         self.post.awaited.insert(ticket, awaited);
     }
 
-    /// Something that took `counted` bytes now takes `bytes`.
-    pub fn count(&mut self, counted: &mut usize, bytes: usize) {
-        self.memory
-            .set(self.memory.own() + bytes - std::mem::replace(counted, bytes));
+    /// Whether a party may take more of `group_memory_bytes`.
+    pub fn has_memory(&self, account: &Account, need: Need) -> bool {
+        has_group_bytes(self.memory, account, need, 0)
+    }
+
+    /// The holder of a charge now takes `bytes`.
+    pub fn count(&mut self, charge: &mut Charge, bytes: usize) {
+        self.memory.set(self.memory.own() + bytes - charge.amount());
+        charge.set(bytes);
     }
 }
 

@@ -9,6 +9,7 @@ mod delivering;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use highwater_base::account::{Account, Charge, Resource};
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now, TopicId};
 use highwater_groups::{DeliveryState, Holder, Lock, QueueCall, Window};
@@ -80,12 +81,14 @@ pub struct Queue {
     refresh_ns: u64,
     idle_ns: u64,
     pub armed_ns: u64,
-    pub counted_bytes: usize,
+    /// For its memory, to the party whose session has loaded it.
+    pub charge: Charge,
 }
 
 impl Queue {
     pub fn load(
         cx: &mut QueueContext<'_>,
+        account: &Account,
         id: u64,
         group: Arc<str>,
         partition: Address,
@@ -122,7 +125,7 @@ impl Queue {
             refresh_ns: 0,
             idle_ns: cx.now.plus_ms(IDLE_MS),
             armed_ns: u64::MAX,
-            counted_bytes: 0,
+            charge: account.charge(Resource::GroupBytes, 0),
         };
         queue.call_coordinator(cx, &call, Awaited::Load(id));
         queue
@@ -281,7 +284,11 @@ impl Queue {
                 }
                 result => self.tell(cx, holder, ToSession::Acknowledged(result)),
             },
-            ToQueue::Acquire { demand, is_new } => {
+            ToQueue::Acquire {
+                demand,
+                is_new,
+                account,
+            } => {
                 // The group may have been empty, and reset. A save finds that out.
                 if is_new && self.is_open() && self.window.held() == 0 {
                     self.window.is_dirty = true;
@@ -290,7 +297,7 @@ impl Queue {
                 let result = if let Stage::Failed(code) = self.stage {
                     Err(code)
                 } else {
-                    self.deliver(cx, readers, lock, demand)
+                    self.deliver(cx, readers, lock, demand, account)
                 };
                 if result.as_ref().is_ok_and(|it| it.records == 0) && !self.line.contains(&holder) {
                     self.line.push_back(holder);

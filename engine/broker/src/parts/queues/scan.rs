@@ -3,11 +3,12 @@
 use std::ops::Range;
 
 use highwater_base::record_batch::batches_in;
-use highwater_base::{BatchHeader, Offset, SharedSlice};
+use highwater_base::{BatchHeader, Offset};
 use highwater_wire::compression::Codec;
 use highwater_wire::record_stream::{RawRecord, RecordStream, Streamed};
 use highwater_wire::records::RecordIterator;
 
+use crate::core::reader::Batches;
 use crate::parts::queues::letters::Letters;
 
 const TURN_BYTES: usize = 256 << 10;
@@ -77,19 +78,20 @@ impl Goal {
 pub struct Scan {
     pub queue: u64,
     pub goal: Goal,
-    bytes: SharedSlice,
+    batches: Batches,
     at: usize,
     is_in_batch: bool,
     stream: RecordStream,
 }
 
 impl Scan {
-    pub fn new(queue: u64, bytes: SharedSlice, goal: Goal) -> Box<Scan> {
+    /// It begins with the batch at position `at`.
+    pub fn new(queue: u64, batches: Batches, at: usize, goal: Goal) -> Box<Scan> {
         Box::new(Scan {
             queue,
             goal,
-            bytes,
-            at: 0,
+            batches,
+            at,
             is_in_batch: false,
             stream: RecordStream::default(),
         })
@@ -99,7 +101,7 @@ impl Scan {
     pub fn step(&mut self) -> Result<bool, String> {
         let mut work = 0;
         while work < TURN_BYTES {
-            let rest = &self.bytes.bytes()[self.at..];
+            let rest = &self.batches.bytes()[self.at..];
             let Some(((header, place), wanted)) = batches_in(rest).next().zip(self.goal.wanted())
             else {
                 return Ok(true);
@@ -108,6 +110,9 @@ impl Scan {
             if header.next_offset().0 <= wanted {
                 self.at += place.end;
                 self.is_in_batch = false;
+                if matches!(self.goal, Goal::Offsets { .. }) {
+                    return Ok(true);
+                }
                 continue;
             }
             if !std::mem::replace(&mut self.is_in_batch, true) {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use highwater_base::allowance::{Allowance, NodeLimit};
+use highwater_base::account::{Charge, Need, Resource};
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, ErrorCode, Now, TopicId};
 use highwater_groups::{Holder, Rejection};
@@ -57,7 +57,8 @@ struct Session {
     serving: Option<Serving>,
     waiting: VecDeque<Box<ShareRequest>>,
     armed_ns: u64,
-    counted_bytes: usize,
+    bytes_charge: Charge,
+    _charge: Charge,
 }
 
 fn respond(
@@ -211,8 +212,14 @@ impl Session {
             self.ready.remove(&partition);
             self.cursor = partition;
             let is_new = self.partitions.insert(partition, false) == Some(true);
+            let account = it.of.account.clone();
+            let acquire = ToQueue::Acquire {
+                account,
+                demand,
+                is_new,
+            };
             match check_rights(cx.core, &it.of, partition)
-                .and_then(|()| self.send(cx, partition, ToQueue::Acquire { demand, is_new }))
+                .and_then(|()| self.send(cx, partition, acquire))
             {
                 Ok(()) => it.visiting = Some(partition),
                 Err(code) => it.visited(cx.now, partition, Err(code)),
@@ -277,27 +284,16 @@ impl Session {
 }
 
 /// The sessions of one core.
+#[derive(Default)]
 pub struct Sessions {
     all: BTreeMap<u64, Session>,
     by_name: BTreeMap<(Arc<str>, Arc<str>), u64>,
     by_connection: BTreeSet<((CoreId, ConnectionId), u64)>,
     last_id: u64,
-    pub count: Allowance,
     pub alarms: Alarms,
 }
 
 impl Sessions {
-    pub fn new(limit: NodeLimit) -> Sessions {
-        Sessions {
-            all: BTreeMap::new(),
-            by_name: BTreeMap::new(),
-            by_connection: BTreeSet::new(),
-            last_id: 0,
-            count: Allowance::new(limit),
-            alarms: Alarms::default(),
-        }
-    }
-
     fn open(&mut self, core: CoreId, it: &ShareRequest) -> u64 {
         self.last_id += 1;
         let id = self.last_id;
@@ -318,10 +314,10 @@ impl Sessions {
                 serving: None,
                 waiting: VecDeque::new(),
                 armed_ns: u64::MAX,
-                counted_bytes: 0,
+                bytes_charge: it.account.charge(Resource::GroupBytes, 0),
+                _charge: it.account.charge(Resource::ShareSessions, 1),
             },
         );
-        self.count.set(self.all.len());
         id
     }
 
@@ -330,13 +326,16 @@ impl Sessions {
         cx: &QueueContext<'_>,
         it: &ShareRequest,
     ) -> Result<&mut Session, ErrorCode> {
+        let sessions_max = cx.core.node.config.group_share_max_share_sessions as usize;
         let id = match self
             .by_name
             .get(&(Arc::clone(&it.group), Arc::clone(&it.member)))
         {
             Some(id) => *id,
             None if it.epoch != 0 => return Err(ErrorCode::ShareSessionNotFound),
-            None if self.count.is_full() || cx.memory.is_tight() => {
+            None if !it.account.has_room(Resource::ShareSessions, sessions_max)
+                || !cx.has_memory(&it.account, Need::New) =>
+            {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
             None => self.open(cx.core.id, it),
@@ -352,7 +351,10 @@ impl Sessions {
             .count();
         let is_too_large =
             it.epoch != 0 && session.partitions.len() + added > SESSION_PARTITIONS_MAX;
-        if session.epoch != 0 && added > 0 && (is_too_large || cx.memory.is_full()) {
+        if session.epoch != 0
+            && added > 0
+            && (is_too_large || !cx.has_memory(&it.account, Need::Growth))
+        {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
         if it.epoch == 0 {
@@ -408,7 +410,7 @@ impl Sessions {
             parked.map_or(u64::MAX, |it| it.of.until_ns),
         );
         cx.count(
-            &mut session.counted_bytes,
+            &mut session.bytes_charge,
             SESSION_BYTES
                 + 2 * (session.group.len() + session.member.len())
                 + PARTITION_BYTES * session.partitions.len(),
@@ -430,9 +432,8 @@ impl Sessions {
 
     fn end(&mut self, cx: &mut QueueContext<'_>, id: u64) {
         let mut session = self.all.remove(&id).expect("a session ends once");
-        self.count.set(self.all.len());
         self.alarms.set(id, &mut session.armed_ns, u64::MAX);
-        cx.count(&mut session.counted_bytes, 0);
+        cx.count(&mut session.bytes_charge, 0);
         for request in session
             .serving
             .map(|it| it.of)

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use highwater_base::account::{Account, Need};
 use highwater_base::{ErrorCode, TopicId};
 use highwater_groups::Holder;
 use highwater_store::LogId;
@@ -82,14 +83,14 @@ impl QueueTable {
             };
             self.alarms.set(id, &mut queue.armed_ns, at_ns);
             let bytes = queue.bytes();
-            cx.count(&mut queue.counted_bytes, bytes);
+            cx.count(&mut queue.charge, bytes);
         }
     }
 
     fn end(&mut self, cx: &mut QueueContext<'_>, id: u64) {
         let mut queue = self.all.remove(&id).expect("a queue ends once");
         queue.dismiss(cx);
-        cx.count(&mut queue.counted_bytes, 0);
+        cx.count(&mut queue.charge, 0);
         self.alarms.set(id, &mut queue.armed_ns, u64::MAX);
         self.by_log.remove(&(queue.log, id));
         self.by_name.remove(&(queue.group, queue.partition));
@@ -99,7 +100,7 @@ impl QueueTable {
         &mut self,
         cx: &mut QueueContext<'_>,
         name: (Arc<str>, Address),
-        may_load: bool,
+        loads_for: Option<&Account>,
     ) -> Result<u64, ErrorCode> {
         if let Some(&id) = self.by_name.get(&name)
             && self.check(cx, id)
@@ -108,16 +109,16 @@ impl QueueTable {
         }
         let (group, partition) = name.clone();
         let log = led_log(cx.core, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        if !may_load {
-            return Err(ErrorCode::InvalidRecordState);
-        }
-        if cx.memory.is_full() {
+        let account = loads_for.ok_or(ErrorCode::InvalidRecordState)?;
+        if !cx.has_memory(account, Need::Growth) {
             return Err(ErrorCode::KafkaStorageError);
         }
         self.last_id += 1;
         let id = self.last_id;
-        self.all
-            .insert(id, Box::new(Queue::load(cx, id, group, partition, log)));
+        self.all.insert(
+            id,
+            Box::new(Queue::load(cx, account, id, group, partition, log)),
+        );
         self.by_name.insert(name, id);
         self.by_log.insert((log, id));
         Ok(id)
@@ -131,11 +132,11 @@ impl QueueTable {
         partition: Address,
         message: ToQueue,
     ) {
-        let found = self.find(
-            cx,
-            (group, partition),
-            matches!(message, ToQueue::Acquire { .. }),
-        );
+        let loads_for = match &message {
+            ToQueue::Acquire { account, .. } => Some(account),
+            ToQueue::Acknowledge(_) | ToQueue::Pass => None,
+        };
+        let found = self.find(cx, (group, partition), loads_for);
         let reply = match (found, message) {
             (Ok(id), message) => {
                 return self.with(cx, id, |it, cx, readers| {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use highwater_base::account::{Need, Resource};
 use highwater_base::transaction::Isolation;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::fetch::FetchRequest;
@@ -93,16 +94,21 @@ fn session_of(
         let session = connection.and_then(|connection| connection.session.as_mut());
         let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         session.advance(id, epoch)?;
-        for target in targets {
-            session.update(target)?;
+        let updated = targets
+            .iter_mut()
+            .try_for_each(|target| session.update(target));
+        if !session.charge_growth(fetches.session_partitions_max()) {
+            end_session(core, request);
+            return Err(ErrorCode::FetchSessionIdNotFound);
         }
+        updated?;
         return Ok(SessionAnswer::Incremental(id));
     }
     list_targets(core, fetches, decoded, by_id, targets);
     end_session(core, request);
     let opens = wanted == SessionRequest::Open && request.version >= SESSION_FROM;
     let session = if opens && !targets.is_empty() {
-        open_session(core, fetches, targets)
+        open_session(core, fetches, request, targets)
     } else {
         None
     };
@@ -167,19 +173,27 @@ fn subscribe(
     fetch.wanted_partitions = session.partition_count();
 }
 
-/// A session, unless this core has its share of them or the list is too long: then the client
+/// A session, unless the party has its share of them or the list is too long: then the client
 /// gets session id 0 and goes on without one, as with any broker whose sessions are taken.
 fn open_session(
     core: &mut Core,
     fetches: &mut Fetches,
+    request: &Request,
     targets: &mut [FetchTarget],
 ) -> Option<FetchSession> {
     let share = core.node.config.fetch_sessions_max.div_ceil(core.cores);
-    if core.counters.fetch_sessions >= share as u64 {
+    let account = core.connections.account(request.connection)?;
+    let held = account.held(Resource::FetchSessions) / core.cores;
+    if !Need::New.is_admitted(held, core.counters.fetch_sessions as usize, share)
+        || !account.has_room(
+            Resource::FetchSessionPartitions,
+            fetches.session_partitions_max(),
+        )
+    {
         core.counters.fetch_sessions_refused += 1;
         return None;
     }
-    FetchSession::open(fetches.new_session_id(core), targets)
+    FetchSession::open(account, fetches.new_session_id(core), targets)
 }
 
 /// The partitions named in a request. Topics that are known keep their name without a copy.

@@ -64,7 +64,9 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         }
     }
     if !produces.forwards.is_empty() {
-        produces.forwards.send(core, key, acks, cx.out);
+        produces
+            .forwards
+            .send(core, arrived.request.connection, key, acks, cx.out);
     } else if acks == Acks::None {
         // There is nothing to wait for: the slot is settled, errors come later. What other cores
         // take keeps its slot until they have, so that they are not sent without end.

@@ -41,7 +41,9 @@ fn new_request(
     epoch: i32,
 ) -> Box<ShareRequest> {
     let [group, member] = ids.map(|it| Arc::from(it.unwrap_or_default()));
+    let account = core.connections.account(arrived.request.connection);
     Box::new(ShareRequest {
+        account: account.expect("its request has just come").clone(),
         request: arrived.request,
         core: core.id,
         subject: core

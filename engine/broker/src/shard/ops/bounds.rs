@@ -1,15 +1,19 @@
 //! The bounds in force on this core: how much of each is used, and how often it was come to.
 
+use highwater_base::account::Resource;
 use highwater_base::allowance::Allowance;
 use highwater_base::limits::{
     CONNECTION_ANSWER_BYTES_MAX, FETCH_SESSION_PARTITIONS_MAX, PRODUCERS_PER_PARTITION_MAX,
 };
-use highwater_ops::figures::{BoundFigure, BoundScope};
+use highwater_ops::figures::{BoundFigure, BoundScope, Holder};
 use highwater_port::CoreGauges;
 
 use crate::base::connection::Connection;
 use crate::shard::Shard;
 use crate::shard::handlers::REQUEST_ENTRIES_MAX;
+
+/// The parties that are reported for each resource.
+const HOLDERS_MAX: usize = 5;
 
 /// A bound of the process, the same on every core.
 fn process(name: &'static str, limit: usize, used: Option<usize>) -> BoundFigure {
@@ -49,13 +53,33 @@ impl Shard {
         &self.coordinators.groups.coordinator().memory
     }
 
+    /// The node's largest holders. Only core 0 reports them.
+    pub(super) fn holders(&self) -> Vec<Holder> {
+        if self.core.id.0 > 0 {
+            return Vec::new();
+        }
+        let holdings = self
+            .core
+            .connections
+            .accounts
+            .largest(HOLDERS_MAX)
+            .into_iter();
+        holdings
+            .map(|it| Holder {
+                party: it.party.to_string(),
+                resource: it.resource.name().to_owned(),
+                amount: it.amount as u64,
+            })
+            .collect()
+    }
+
     /// All of them.
     pub(super) fn bounds(&self, gauges: &CoreGauges) -> Vec<BoundFigure> {
         let mut bounds = self.process_bounds(gauges);
         bounds.extend(self.connection_bounds(gauges));
         bounds.extend(self.memory_bounds(gauges));
         bounds.extend(self.coordinators.groups.group_bounds());
-        bounds.push(of_node("share_sessions", self.queues.sessions()));
+        bounds.extend(self.charged_bounds());
         let memory = self.core.store.producer_memory();
         let coordinator = self.coordinators.transactions.coordinator();
         let [ids, id_bytes] = coordinator.allowances();
@@ -72,6 +96,39 @@ impl Shard {
             of_node("aborted_transaction_memory_bytes", &memory.aborted),
         ]);
         bounds
+    }
+
+    /// The node's limits whose use is the sum of the accounts.
+    fn charged_bounds(&self) -> [BoundFigure; 4] {
+        let (accounts, subscriptions) =
+            (&self.core.connections.accounts, &self.fetches.subscriptions);
+        let charged = |name, resource, limit| process(name, limit, Some(accounts.used(resource)));
+        let share_sessions_max = self.core.node.config.group_share_max_share_sessions as usize;
+        [
+            charged(
+                "share_sessions",
+                Resource::ShareSessions,
+                share_sessions_max,
+            ),
+            met(
+                charged(
+                    "subscribed_partitions",
+                    Resource::SubscribedPartitions,
+                    subscriptions.partitions_max,
+                ),
+                subscriptions.rejections,
+            ),
+            charged(
+                "node_fetch_session_partitions",
+                Resource::FetchSessionPartitions,
+                self.fetches.session_partitions_max(),
+            ),
+            charged(
+                "unsent_record_bytes",
+                Resource::RecordBytes,
+                accounts.record_bytes_max,
+            ),
+        ]
     }
 
     fn process_bounds(&self, gauges: &CoreGauges) -> Vec<BoundFigure> {
@@ -181,13 +238,6 @@ impl Shard {
                 "unsettled_memory_bytes",
                 journal.pinned_bytes_max,
                 journal.pinned_bytes,
-            ),
-            met(
-                of_node(
-                    "subscribed_partitions",
-                    &self.fetches.subscriptions.partitions,
-                ),
-                self.fetches.subscriptions.rejections,
             ),
             core("lent_bytes", borrowed_max, borrowed),
             // Cores lend records instead of copying them. The series stays for existing queries.

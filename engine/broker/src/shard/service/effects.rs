@@ -189,7 +189,9 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
         StoreEvent::DamagedHeader { path, error, .. } => {
             tracing::error!(%error, path, "a segment's header is corrupt, its batches are not");
         }
-        StoreEvent::ProducerMemoryShort => client_state::warn_of_producers(&cx.core.store),
+        StoreEvent::ProducerMemoryShort => {
+            client_state::warn_of_producers(&cx.core.store, &cx.core.connections.accounts)
+        }
         StoreEvent::DamagedSidecar { path } => {
             tracing::warn!(%path, "replacing a corrupt file beside a segment; no record is lost");
         }

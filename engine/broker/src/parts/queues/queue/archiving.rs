@@ -104,7 +104,8 @@ impl Queue {
                 self.archiving.is_busy = true;
                 readers.scan = Some(Scan::new(
                     self.id,
-                    chunk.bytes,
+                    chunk,
+                    0,
                     Goal::Letters(Box::new(letters)),
                 ));
             }

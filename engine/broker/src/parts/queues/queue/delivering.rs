@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 
+use highwater_base::account::{Account, Need};
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::batches_in;
 use highwater_base::{BatchHeader, ErrorCode};
@@ -19,8 +20,11 @@ use crate::parts::queues::scan::{Goal, Scan};
 /// The chunks that one visit walks, and the pause before another attempt that no event announces.
 const CHUNKS_MAX: usize = 8;
 const RETRY_MS: u64 = 2;
+/// The pause while a party has to read its earlier responses first.
+const UNREAD_RETRY_MS: u64 = 100;
 
 struct Visit {
+    account: Account,
     lock: Lock,
     demand: Demand,
     delivery: Delivery,
@@ -37,7 +41,7 @@ impl Queue {
             end = end.min(store.stable_end(self.log).0);
         }
         // Without memory a queue still moves, one batch at a time.
-        if self.window.unfinished() > 0 && cx.memory.is_full() {
+        if self.window.unfinished() > 0 && !cx.has_memory(self.charge.account(), Need::Growth) {
             end = end.min(self.window.end());
         }
         self.window
@@ -57,8 +61,10 @@ impl Queue {
         readers: &mut Readers,
         lock: Lock,
         demand: Demand,
+        account: Account,
     ) -> Result<Delivery, ErrorCode> {
         let mut visit = Visit {
+            account,
             lock,
             demand,
             delivery: Delivery::default(),
@@ -68,7 +74,12 @@ impl Queue {
         if visit.delivery.records == 0 {
             walked?;
             if self.wanted(cx, 0).is_some() {
-                self.stalled_until_ns = cx.now.plus_ms(RETRY_MS);
+                let pause_ms = if visit.account.may_borrow_records() {
+                    RETRY_MS
+                } else {
+                    UNREAD_RETRY_MS
+                };
+                self.stalled_until_ns = cx.now.plus_ms(pause_ms);
             }
         }
         cx.core
@@ -86,6 +97,10 @@ impl Queue {
             let Some(wanted) = self.wanted(cx, visit.from) else {
                 break;
             };
+            // The records may have to be copied, so none is locked without room for that.
+            if !visit.account.may_borrow_records() {
+                break;
+            }
             let Some(chunk) =
                 readers
                     .chunks
@@ -96,10 +111,13 @@ impl Queue {
 
             let mut taken = Vec::new();
             let goes_on = self.walk_chunk(cx, readers, visit, &chunk, &mut taken);
-            visit
-                .delivery
-                .batches
-                .extend(taken.iter().map(|it| chunk.bytes.slice(it.start, it.len())));
+            if let Some((first, last)) = taken.first().zip(taken.last()) {
+                let lent = chunk.lend(cx.core, self.log, first.start..last.end, &visit.account);
+                let parts = taken
+                    .iter()
+                    .map(|part| lent.slice(part.start - first.start, part.len()));
+                visit.delivery.batches.extend(parts);
+            }
             if !goes_on? {
                 break;
             }
@@ -116,7 +134,7 @@ impl Queue {
         chunk: &Batches,
         taken: &mut Vec<Range<usize>>,
     ) -> Result<bool, ErrorCode> {
-        for (header, place) in batches_in(chunk.bytes.bytes()) {
+        for (header, place) in batches_in(chunk.bytes()) {
             let span = header.base_offset..header.next_offset().0;
             if let Some(wanted) = self.wanted(cx, visit.from).filter(|it| *it < span.start) {
                 check_whole(cx.core, self.log, wanted..span.start)?;
@@ -152,7 +170,7 @@ impl Queue {
                         found: Vec::new(),
                     };
                     readers.scan.get_or_insert_with(|| {
-                        Scan::new(self.id, chunk.bytes.slice(place.start, place.len()), goal)
+                        Scan::new(self.id, chunk.clone(), place.start, goal)
                     });
                     return Ok(false);
                 }

@@ -1,0 +1,50 @@
+//! Charges a new producer to the party that has sent its first batch.
+//!
+//! The party is looked up only if a batch adds a producer, so the usual append pays nothing for this.
+
+use highwater_base::account::Account;
+use highwater_store::{AppendError, Appended, Store};
+
+use super::pending::{Place, ProduceOrigin};
+use super::{Produces, waiting};
+use crate::core::Core;
+
+impl Produces {
+    /// Runs `append`, and runs it again with the reserve if the node is short of room for producers.
+    #[inline]
+    pub(super) fn append_charged(
+        &mut self,
+        core: &mut Core,
+        place: &Place<'_>,
+        append: impl Fn(&mut Store) -> Result<Appended, AppendError>,
+    ) -> Result<Appended, AppendError> {
+        let bytes = |core: &Core| core.store.producer_memory().producers.own();
+        let before = bytes(core);
+
+        let mut result = append(&mut core.store);
+        if matches!(result, Err(AppendError::TooManyProducers))
+            && let Some(account) = self.sender(core, place)
+        {
+            result = core.store.with_producer_reserve(&account, &append);
+        }
+
+        if bytes(core) > before
+            && let Some(account) = self.sender(core, place)
+        {
+            core.store
+                .charge_producers(place.log, &account, bytes(core) - before);
+        }
+        result
+    }
+
+    /// `None` if the batch has outlasted its request.
+    #[cold]
+    fn sender(&mut self, core: &Core, place: &Place<'_>) -> Option<Account> {
+        let pending = waiting(&mut self.pending, place.key);
+        match pending.origin {
+            ProduceOrigin::Client(request) => core.connections.account(request.connection).cloned(),
+            ProduceOrigin::Core(_) => pending.forward.as_ref()?.account.clone(),
+            ProduceOrigin::Answered => None,
+        }
+    }
+}
