@@ -35,6 +35,7 @@ type ClusterNode = {
   uptime_ms: number | null;
   disk_usable_bytes: number | null;
   cores: Core[] | null;
+  holders: { party: string; resource: string; amount: number }[] | null;
 };
 type Election = {
   ago_ms: number;

@@ -95,6 +95,15 @@ pub(super) struct Core {
     pub times: Times,
     pub slowest: Vec<SlowPartition>,
     pub clients: Vec<SoftwareConnections>,
+    pub holders: Vec<Holder>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Holder {
+    pub party: String,
+    pub resource: String,
+    pub amount: u64,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

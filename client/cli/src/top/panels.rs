@@ -19,10 +19,11 @@ pub(super) enum Panel {
     Topics,
     Replicas,
     Peers,
+    Holders,
 }
 
 impl Panel {
-    pub const ALL: [Panel; 9] = [
+    pub const ALL: [Panel; 10] = [
         Panel::Nodes,
         Panel::Cores,
         Panel::Produce,
@@ -32,6 +33,7 @@ impl Panel {
         Panel::Topics,
         Panel::Replicas,
         Panel::Peers,
+        Panel::Holders,
     ];
 
     pub fn title(self) -> &'static str {
@@ -45,6 +47,7 @@ impl Panel {
             Panel::Topics => "Topics",
             Panel::Replicas => "Under-replicated partitions",
             Panel::Peers => "Clients by id and address",
+            Panel::Holders => "Largest holders",
         }
     }
 
@@ -60,6 +63,7 @@ impl Panel {
             Panel::Topics => topics(view),
             Panel::Replicas => replicas(view),
             Panel::Peers => peers(view),
+            Panel::Holders => holders(view),
         };
         plain(&table.render()).lines().map(String::from).collect()
     }
@@ -188,6 +192,24 @@ fn clients(view: &View) -> Table {
             false => format!("{} {}", client.software, client.version),
         };
         table.row(vec![shortened(&name), grouped(client.connections)]);
+    }
+    table
+}
+
+fn holders(view: &View) -> Table {
+    let mut table = table(&["RESOURCE", "PARTY", "NODE", "HELD"], 2);
+    for holder in &view.holders {
+        let held = if holder.resource.ends_with("bytes") {
+            size(holder.amount)
+        } else {
+            grouped(holder.amount)
+        };
+        table.row(vec![
+            holder.resource.clone(),
+            shortened(&holder.party),
+            holder.node.to_string(),
+            held,
+        ]);
     }
     table
 }

@@ -25,7 +25,7 @@ enum Page {
 }
 
 /// Each with its key, its name and its line in the help.
-const PAGES: [(char, &str, Page, &str); 11] = [
+const PAGES: [(char, &str, Page, &str); 12] = [
     (
         '1',
         "all",
@@ -85,6 +85,12 @@ const PAGES: [(char, &str, Page, &str); 11] = [
         "graphs",
         Page::Graphs,
         "throughput and p99, one column per refresh",
+    ),
+    (
+        'm',
+        "memory",
+        Page::Table(Panel::Holders),
+        "the principals and addresses that hold the most",
     ),
     ('?', "help", Page::Help, "this page"),
 ];

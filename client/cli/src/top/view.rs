@@ -39,6 +39,31 @@ pub(super) struct View {
     pub topics: Vec<TopicView>,
     pub peers: Vec<PeerView>,
     pub under_replicated: Vec<ReplicasView>,
+    pub holders: Vec<HolderView>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct HolderView {
+    pub node: i32,
+    pub resource: String,
+    pub party: String,
+    pub amount: u64,
+}
+
+/// The largest holders of each node, by resource and the largest first.
+fn holders<'a>(samples: impl Iterator<Item = &'a Sample>) -> Vec<HolderView> {
+    let mut all = Vec::new();
+    for sample in samples {
+        let holders = sample.cores.iter().flat_map(|core| &core.holders);
+        all.extend(holders.map(|holder| HolderView {
+            node: sample.node.facts.node_id,
+            resource: holder.resource.clone(),
+            party: holder.party.clone(),
+            amount: holder.amount,
+        }));
+    }
+    all.sort_by(|a, b| a.resource.cmp(&b.resource).then(b.amount.cmp(&a.amount)));
+    all
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -240,6 +265,7 @@ impl View {
                     connections,
                 }),
         );
+        self.holders = holders(newest());
         self.slowest.sort_by_key(|slow| Reverse(slow.stored_ns));
         self.clients
             .sort_by_key(|client| Reverse(client.connections));

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use highwater_cli::node_actions::{self, NodeAction};
 use highwater_client::calls::ElectPreferredLeaders;
-use highwater_ops::figures::DamageFigures;
+use highwater_ops::figures::{DamageFigures, Holder};
 use highwater_ops::inspection::{ElectionFigures, Found, Inspect, Nodes};
 use highwater_ops::{Answer, Question, cluster, collect, refusals};
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,7 @@ pub(crate) struct Health {
     version: Option<String>,
     disk_bytes: Option<u64>,
     disk_usable_bytes: Option<u64>,
+    holders: Option<Vec<Holder>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -109,6 +110,7 @@ pub(super) async fn status(caller: &Caller) -> Outcome {
         row["version"] = json!(report.map(|it| &it.health.version));
         row["uptime_ms"] = json!(report.map(|it| &it.uptime_ms));
         row["cores"] = json!(report.map(|it| &it.cores));
+        row["holders"] = json!(report.map(|it| &it.health.holders));
         row["disk_bytes"] = json!(report.map(|it| &it.health.disk_bytes));
         row["disk_usable_bytes"] = json!(report.map(|it| &it.health.disk_usable_bytes));
         row
@@ -121,7 +123,7 @@ pub(super) async fn status(caller: &Caller) -> Outcome {
     }))
 }
 
-/// What only this node knows of its health. All callers share it, so it has no names.
+/// What only this node knows of its health. All callers share it, so it names no topic or group.
 async fn health(console: Rc<Console>) -> Outcome<Health> {
     let (mut cores, mut damage) = (
         collect::core_figures(console.node.cores()?).await?,
@@ -167,7 +169,14 @@ async fn health(console: Rc<Console>) -> Outcome<Health> {
             .any()
             .then(|| "has corrupt or unverified partitions; its /health lists them".to_owned()),
     );
+    problems.extend(
+        cores
+            .iter()
+            .filter(|it| it.lacks_memory)
+            .map(|it| format!("has no memory for appends on core {}", it.core)),
+    );
     Ok(Health {
+        holders: cores.first().map(|it| it.holders.clone()),
         problems,
         version: Some(console.node.facts.version.clone()),
         disk_bytes: Some(cores[0].disk_bytes),

@@ -120,6 +120,28 @@ async function moves(view) {
   );
 }
 
+/**
+ * @param {View} view
+ * @param {Cluster} cluster
+ */
+function holders(view, cluster) {
+  const rows = cluster.nodes.flatMap((node) => (node.holders ?? []).map((it) => ({ ...it, node: node.id })));
+  const unknown = cluster.nodes.filter((node) => !node.holders).map((node) => node.id);
+  const table = view.table(
+    "Largest holders",
+    rows,
+    "No node reports a holder.",
+    [
+      ["Resource", (it) => it.resource.replaceAll("_", " "), "text"],
+      ["Principal or address", (it) => it.party, "text"],
+      ["Node", (it) => it.node, "number"],
+      ["Held", (it) => (it.resource.endsWith("bytes") ? bytes : count)(it.amount), "number", (it) => it.amount],
+    ],
+    "holders",
+  );
+  return [table, unknown.length > 0 && muted(`Nodes that have not reported: ${unknown.join(", ")}.`)];
+}
+
 /** @param {View} view */
 async function replicaMap(view) {
   const listing = await view.list("cluster/topics");
@@ -164,6 +186,8 @@ export function clusterPage(view) {
       racks(view, cluster),
       h("h2", {}, "Moves"),
       moving,
+      h("h2", {}, "Largest holders"),
+      holders(view, cluster),
       h("h2", {}, "Recent elections"),
       view.table(
         "Elections",
