@@ -131,6 +131,8 @@ def of_one_node(is_full: bool) -> list[Step]:
         _full("pipelined", "pipelined requests see earlier ones", _chaos("pipelined")),
         _full("set-aside", "quarantine and offline partitions", _chaos("set_aside")),
         _full("running-rot", "corruption under a running broker", _chaos("running_rot")),
+        Step("careless", "a careless client hurts only itself",
+             _chaos("careless", "--full" if is_full else "")),
         _full("pressure", "overload and misbehaving clients", _chaos("pressure")),
         _full("metrics", "metrics under load", _chaos("metrics"), needs.PROMTOOL),
         _full("system-calls", "direct I/O, sendfile, one core per partition",

@@ -218,7 +218,8 @@ impl Core {
         assert!(self.may_append(log), "only its leader appends");
         let header = BatchHeader::parse(batch).expect("a batch just built is valid");
         assert_eq!(header.total_bytes(), batch.len(), "it is one batch");
-        let appended = self.store.append(log, now, &header, batch, None)?;
+        let append = |store: &mut Store| store.append(log, now, &header, batch, None);
+        let appended = self.store.with_producer_reserve(None, append)?;
         self.note_appended(log);
         if self.logs[log].tenant != Tenant::Metadata {
             let records = appended.next_offset.0 - appended.base_offset.0;

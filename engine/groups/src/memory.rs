@@ -32,6 +32,8 @@ pub(crate) const ALLOCATION_BYTES: usize = 32;
 const MEMBER_ID_BYTES: usize = 96;
 /// A few partitions say little about the others, so their use is multiplied by at most this.
 const RESERVE_FACTOR_MAX: usize = 5;
+/// A party is small below the limit divided by this.
+const SMALL_SHARES: usize = 128;
 
 /// The node's limits on groups.
 #[derive(Clone, Debug)]
@@ -125,12 +127,12 @@ pub fn has_group_bytes(all: &Allowance, account: &Account, need: Need, bytes: us
     )
 }
 
-/// Loaded partitions and restarting members can fill the limit whatever their parties hold. So the smallest
-/// parties are judged as if a little were free, until the node exceeds the limit by an eighth.
+/// Loaded partitions, restarting members and running queues can fill the limit whatever their parties hold.
+/// So the smallest parties are admitted until the node exceeds it by an eighth.
 fn is_admitted(all: &Allowance, need: Need, held: usize, used: usize) -> bool {
     let max = all.max();
-    all.used() < max.saturating_add(max / 8)
-        && need.is_admitted(held, used.min(max - max / 100), max)
+    need.is_admitted(held, used, max)
+        || held < max / SMALL_SHARES && all.used() < max.saturating_add(max / 8)
 }
 
 /// What a party pays for one group, or for the pending offsets of one transaction.

@@ -81,7 +81,12 @@ impl Classic {
         let recorded = turn.record.latest().map_or(0, |record| record.len());
         let lacks_memory = assigned > turn.group_bytes_max + former.max(recorded);
         if self.bytes - former + assigned > turn.config.group_bytes_max || lacks_memory {
-            self.fail_assignment(turn, ErrorCode::UnknownServerError);
+            let code = if lacks_memory && turn.group_bytes_max < turn.config.group_bytes_max {
+                ErrorCode::GroupMaxSizeReached
+            } else {
+                ErrorCode::UnknownServerError
+            };
+            self.fail_assignment(turn, code);
             return self.prepare_rebalance(turn);
         }
         self.assigning = Some(self.generation);

@@ -196,14 +196,16 @@ impl Store {
     }
 
     /// Runs an append that may add a producer although memory is tight, if the party holds little.
+    /// The broker's own batches have none, and may use all of the reserve.
     pub fn with_producer_reserve<T>(
         &mut self,
-        account: &Account,
+        account: Option<&Account>,
         append: impl FnOnce(&mut Store) -> T,
     ) -> T {
         let memory = &mut self.producer_memory;
+        let held = account.map_or(0, |it| it.held(Resource::ProducerBytes));
         memory.is_reserve_open =
-            account.has_room_in(&memory.producers, Resource::ProducerBytes, Need::New);
+            Need::New.is_admitted(held, memory.producers.used(), memory.producers.max());
         let result = append(self);
         self.producer_memory.is_reserve_open = false;
         result

@@ -27,6 +27,8 @@ use crate::base::slab::Key;
 const STEER_REQUESTS_MIN: u32 = 32;
 /// The slot of a request, and its entry in the table where it waits.
 const REQUEST_BYTES: usize = 512;
+/// So many small requests of a connection are not billed, because their charge would round down to nothing.
+const UNBILLED_REQUESTS: usize = 4;
 
 /// An answer that is ready to leave.
 #[derive(Debug)]
@@ -266,8 +268,11 @@ impl Connection {
         if let Some(state) = changes {
             self.order.began(state);
         }
-        let held_bytes = REQUEST_BYTES + bytes;
-        self.bill.add(Footprint::own(held_bytes));
+        let is_billed = bytes > REQUEST_BYTES || self.slots.len() >= UNBILLED_REQUESTS;
+        let held_bytes = if is_billed { REQUEST_BYTES + bytes } else { 0 };
+        if is_billed {
+            self.bill.add(Footprint::own(held_bytes));
+        }
         self.slots.push_back(Slot::Waiting {
             expected_bytes: 0,
             held_bytes,
@@ -377,7 +382,9 @@ impl Connection {
             return Filled::default();
         };
         self.answer_bytes -= expected_bytes;
-        self.bill.remove(Footprint::own(held_bytes));
+        if held_bytes > 0 {
+            self.bill.remove(Footprint::own(held_bytes));
+        }
         let resumes = changes.is_some_and(|state| self.order.ended(state));
 
         let leaving = if sequence == self.first_sequence {

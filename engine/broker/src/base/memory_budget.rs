@@ -46,6 +46,8 @@ const REVOCATION_RELOAD_BYTES: usize = 96 << 20;
 /// How much of the memory there is the reduced defaults take, in percent: topics, partitions and the page
 /// cache live from the rest.
 const SHARE_PERCENT: u64 = 75;
+/// The same with the pools that only careless clients fill.
+const TOTAL_PERCENT: u64 = 90;
 /// Reduced defaults for the state of clients take at most one in so many of those bytes.
 const CLIENT_STATE_SHARES: u64 = 3;
 /// What the defaults are not reduced below. Such a node serves a few clients, slowly.
@@ -204,9 +206,9 @@ impl MemoryBudget {
         ]
     }
 
-    /// The memory without which a node refuses to start. It leaves out the pools that earlier releases
-    /// did not count, so that every configuration of theirs still starts.
-    fn required_bytes(&self) -> usize {
+    /// The pools that a busy node fills. The others fill only while many clients do not read, and never
+    /// keep a node from starting.
+    fn usual_bytes(&self) -> usize {
         self.total_bytes()
             - self.responses_bytes
             - self.unsent_records_bytes
@@ -244,9 +246,16 @@ pub fn fit(
     cores: usize,
     limit: &MemoryLimit,
 ) -> Result<NodeConfig, DoesNotFit> {
-    let total = |config: &NodeConfig| MemoryBudget::of(config, cores).total_bytes() as u64;
+    let usual = |config: &NodeConfig| MemoryBudget::of(config, cores).usual_bytes() as u64;
     let share = limit.bytes / 100 * SHARE_PERCENT;
-    if total(config) <= share {
+    let least_receive_mb = reduce(config, 1, 1).receive_buffers_mb;
+    let fits = |config: &NodeConfig| {
+        let total = MemoryBudget::of(config, cores).total_bytes() as u64;
+        // The other pools follow the receive buffers, so further reductions would not shrink them.
+        let is_least = config.receive_buffers_mb == least_receive_mb;
+        usual(config) <= share && (total <= limit.bytes / 100 * TOTAL_PERCENT || is_least)
+    };
+    if fits(config) {
         return Ok(config.clone());
     }
     let state_bytes = config.group_memory_bytes
@@ -259,19 +268,17 @@ pub fn fit(
         .map(|permille| reduce(config, permille, permille.min(state_permille)));
     let mut least = None;
     for candidate in reduced {
-        if total(&candidate) <= share {
+        if fits(&candidate) {
             return Ok(candidate);
         }
         least = Some(candidate);
     }
     match least {
-        Some(least) if MemoryBudget::of(&least, cores).required_bytes() as u64 <= limit.bytes => {
-            Ok(least)
-        }
+        Some(least) if usual(&least) <= limit.bytes => Ok(least),
         least => {
             let least = least.as_ref().unwrap_or(config);
             Err(DoesNotFit {
-                wanted_mb: total(least) >> 20,
+                wanted_mb: usual(least) >> 20,
                 limit_mb: limit.bytes >> 20,
                 set_by: limit.set_by.clone(),
                 keys: heaviest_keys(least, cores),
@@ -405,8 +412,10 @@ mod tests {
         assert_eq!(plenty.receive_buffers_mb, defaults.receive_buffers_mb);
         for mib in [200, 512, 1024] {
             let small = fit(&defaults, 1, &limit(mib)).expect("it fits");
-            let total = MemoryBudget::of(&small, 1).total_bytes() as u64;
+            let total = MemoryBudget::of(&small, 1).usual_bytes() as u64;
             assert!(total <= (mib << 20) * 3 / 4, "{mib}: {total}");
+            let whole = MemoryBudget::of(&small, 1).total_bytes() as u64;
+            assert!(mib < 512 || whole <= (mib << 20) * 9 / 10, "{mib}: {whole}");
             assert!(small.receive_buffers_mb << 20 >= 2 * small.frame_bytes_max);
         }
     }
@@ -469,12 +478,13 @@ mod tests {
         let config = NodeConfig::load(None, [], &sets).expect("valid");
         let one = MemoryBudget::of(&config, 1);
         assert_eq!(
-            one.total_bytes() - MAILBOX_BYTES,
+            one.usual_bytes() - MAILBOX_BYTES,
             (64 + 96 + 12 + 256 + 4 + 64 + 8 + 4 + 512 + 128 + 256 + 128) << 20
         );
+        assert_eq!(one.total_bytes() - one.usual_bytes(), (128 + 64 + 12) << 20);
         let four = MemoryBudget::of(&config, 4);
         assert_eq!(
-            four.total_bytes() - 16 * MAILBOX_BYTES,
+            four.usual_bytes() - 16 * MAILBOX_BYTES,
             (64 + 3 * 24 + 4 * (96 + 12 + 256 + 4 + 64) + 8 + 4 + 512 + 128 + 256 + 128) << 20
         );
     }

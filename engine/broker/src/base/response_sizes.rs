@@ -31,7 +31,7 @@ fn bytes_min(api: ApiKey) -> Option<usize> {
 impl ResponseSizes {
     #[inline]
     pub fn note(&mut self, api: ApiKey, bytes: usize) {
-        if bytes_min(api).is_some() {
+        if api != ApiKey::Produce && bytes_min(api).is_some() {
             let recent = self.0.entry(api as i16).or_default();
             *recent = bytes.max(*recent / 2);
         }
@@ -41,8 +41,8 @@ impl ResponseSizes {
     #[inline]
     #[must_use]
     pub fn estimate(&self, api: ApiKey, frame_bytes: usize) -> usize {
-        // The batches are in the tail cache by then, where the backlog of produces limits them.
-        if api == ApiKey::Produce {
+        // The backlog of produces limits their batches, and a fetch that waits reports its own memory.
+        if matches!(api, ApiKey::Produce | ApiKey::Fetch) {
             return 0;
         }
         let response = bytes_min(api).map_or(0, |min| {

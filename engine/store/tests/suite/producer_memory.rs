@@ -264,9 +264,11 @@ fn the_largest_party_leaves_the_reserve_to_others_and_is_evicted_first() {
     let start = |world: &mut World, party: usize, producer| {
         let (bytes, before, now) = (first_batch(producer).bytes(), used(world), world.now);
         let (header, log) = (BatchHeader::parse(&bytes).unwrap(), logs[party]);
-        let result = world.store.with_producer_reserve(&parties[party], |store| {
-            store.append(log, now, &header, &bytes, None)
-        });
+        let result = world
+            .store
+            .with_producer_reserve(Some(&parties[party]), |store| {
+                store.append(log, now, &header, &bytes, None)
+            });
         world
             .store
             .charge_producers(log, &parties[party], used(world) - before);

@@ -233,6 +233,11 @@ impl PendingFetch {
         self.targets.capacity() * (size_of::<FetchTarget>() + size_of::<PartitionRead>())
     }
 
+    #[cold]
+    pub(crate) fn shrink(&mut self) {
+        *self = PendingFetch::new(self.request);
+    }
+
     /// One of its partitions has changed.
     pub(crate) fn wake(&mut self, key: Key, woken: &mut Vec<Key>) {
         if !std::mem::replace(&mut self.dirty, true) {

@@ -19,7 +19,7 @@ use crate::base::request::Request;
 use crate::base::slab::{Key, Slab};
 use crate::core::Core;
 
-/// A core keeps entries for reuse until their lists have this much memory.
+/// Spare entries keep their lists until those have this much memory.
 const SPARE_BYTES_MAX: usize = 4 << 20;
 
 /// See the module.
@@ -92,15 +92,14 @@ impl Fetches {
 
     /// Keeps an entry's memory for another request.
     pub fn recycle(&mut self, mut fetch: PendingFetch) {
-        if self.spare_bytes > SPARE_BYTES_MAX {
-            return;
-        }
-        self.spare_bytes += fetch.heap_bytes();
-
         fetch.targets.clear();
         fetch.reads.clear();
         fetch.local.clear();
         fetch.drop_records();
+        if self.spare_bytes > SPARE_BYTES_MAX {
+            fetch.shrink();
+        }
+        self.spare_bytes += fetch.heap_bytes();
         self.spares.push(fetch);
     }
 

@@ -25,7 +25,7 @@ impl Produces {
         if matches!(result, Err(AppendError::TooManyProducers))
             && let Some(account) = self.sender(core, place)
         {
-            result = core.store.with_producer_reserve(&account, &append);
+            result = core.store.with_producer_reserve(Some(&account), &append);
         }
 
         if bytes(core) > before

@@ -85,6 +85,9 @@ pub struct Queue {
     pub charge: Charge,
 }
 
+/// A queue delivers one batch even without free memory, so it pays for that from its start.
+const WINDOW_BYTES_MIN: usize = 1024;
+
 impl Queue {
     pub fn load(
         cx: &mut QueueContext<'_>,
@@ -150,7 +153,7 @@ impl Queue {
     /// With room for its saves in flight.
     pub fn bytes(&self) -> usize {
         2048 + 4 * self.group.len()
-            + 3 * self.window.heap_bytes() / 2
+            + WINDOW_BYTES_MIN.max(3 * self.window.heap_bytes() / 2)
             + self.archiving.bytes
             + size_of::<Holder>() * self.line.capacity()
     }

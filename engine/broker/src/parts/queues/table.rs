@@ -115,10 +115,10 @@ impl QueueTable {
         }
         self.last_id += 1;
         let id = self.last_id;
-        self.all.insert(
-            id,
-            Box::new(Queue::load(cx, account, id, group, partition, log)),
-        );
+        let mut queue = Box::new(Queue::load(cx, account, id, group, partition, log));
+        let bytes = queue.bytes();
+        cx.count(&mut queue.charge, bytes);
+        self.all.insert(id, queue);
         self.by_name.insert(name, id);
         self.by_log.insert((log, id));
         Ok(id)
