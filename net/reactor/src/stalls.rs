@@ -114,16 +114,17 @@ impl Stalls {
     }
 }
 
-/// Records count even without a shortage, because one may arise on another core at any time.
+/// No event announces a shortage on another core, or the reset of a connection that is not read.
 #[inline]
 pub(crate) fn has_unsent_to_watch<S: Service>(core: &Core<S>) -> bool {
-    core.send_budget.is_tight() || core.accounts.shared.holds_records()
+    core.send_budget.taken() > 0 || core.accounts.shared.holds_records()
 }
 
 pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
     let timeout = core.config.frame_receive_timeout;
     let between_looks = timeout / LOOKS_PER_TIMEOUT;
     let mut look_at_ns = 0;
+    let mut rounds = 0;
     loop {
         core.stalls.watch.wait().await;
         while core.stalls.large_frames.get() > 0 || has_unsent_to_watch(&core) {
@@ -134,6 +135,10 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
             }
             free_receive_memory(&core, timeout);
             unsent::free_memory(&core, timeout);
+            rounds = (rounds + 1) % PATIENCE_ROUNDS;
+            if rounds == 0 && has_unsent_to_watch(&core) {
+                unsent::close_broken(&core);
+            }
             core.send_budget.wake();
         }
     }

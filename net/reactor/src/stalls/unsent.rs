@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use highwater_base::account::Resource;
 use highwater_base::sort::ColdSort;
-use highwater_port::{CHARGED_BYTES_MIN, CloseKind, ConnectionClass, Footprint, Service};
+use highwater_port::{
+    CHARGED_BYTES_MIN, CloseKind, CloseReason, ConnectionClass, Footprint, Service,
+};
 
 use super::{CLOSED_PER_ROUND_MAX, close};
 use crate::clock::now;
@@ -56,6 +58,28 @@ pub(super) fn free_memory<S: Service>(core: &Core<S>, timeout: Duration) {
             |held| held.cached,
             |_| largest.unwrap_or(0) / 2,
         );
+    }
+}
+
+/// Ends connections that were reset while a parked request keeps them from being read or written.
+pub(super) fn close_broken<S: Service>(core: &Core<S>) {
+    let is_tight = core.send_budget.is_tight();
+    for connection in core
+        .connections
+        .borrow()
+        .values()
+        .filter(|it| is_tight || it.paused.get())
+    {
+        let held = core.service(|service| service.footprint(connection.id));
+        let mut polled = libc::pollfd {
+            fd: connection.fd,
+            events: 0,
+            revents: 0,
+        };
+        // SAFETY: the entry lives for the call, and a listed connection's descriptor is open.
+        if held.total() >= CHARGED_BYTES_MIN && unsafe { libc::poll(&mut polled, 1, 0) } > 0 {
+            connection.abort(CloseReason::of(CloseKind::Network, "reset by the client"));
+        }
     }
 }
 

@@ -54,6 +54,14 @@ fn role_of(topic: &Topic) -> Role {
     }
 }
 
+fn permission_of(image: &Image) -> Permission {
+    match image.tiers.archive.standing.read_only {
+        None => Permission::Granted,
+        Some(ReadOnly::Recovered) => Permission::Recovered,
+        Some(ReadOnly::Claiming { .. } | ReadOnly::Mismatch) => Permission::Suspended,
+    }
+}
+
 fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
     let key = core.store.key(log)?;
     let (partition, index) = ((key.topic_id, key.partition), key.partition.0 as u32);
@@ -102,11 +110,7 @@ fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
         role,
         copies: !(topic.config.is_tiered && topic.config.get(keys::REMOTE_LOG_COPY_DISABLE)),
         owner: tiers.owner.filter(|_| tiers.phase != Phase::Unclaimed),
-        permission: match tiers.archive.standing.read_only {
-            None => Permission::Granted,
-            Some(ReadOnly::Recovered) => Permission::Recovered,
-            Some(ReadOnly::Claiming { .. } | ReadOnly::Mismatch) => Permission::Suspended,
-        },
+        permission: permission_of(&core.image),
         first_kept,
         unclean_epoch: unclean_epoch.map(|it| it.as_leader_epoch()),
         has_history,
