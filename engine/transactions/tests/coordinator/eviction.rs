@@ -23,7 +23,7 @@ impl Host {
         self.commit();
         self.responses
             .pop()
-            .unwrap()
+            .expect("it has a response")
             .grant()
             .expect("there is room");
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use highwater_base::account::{Need, Resource};
+use highwater_base::account::Resource;
 use highwater_base::transaction::Isolation;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::fetch::FetchRequest;
@@ -181,10 +181,8 @@ fn open_session(
     request: &Request,
     targets: &mut [FetchTarget],
 ) -> Option<FetchSession> {
-    let share = core.node.config.fetch_sessions_max.div_ceil(core.cores);
     let account = core.connections.account(request.connection)?;
-    let held = account.held(Resource::FetchSessions) / core.cores;
-    if !Need::New.is_admitted(held, core.counters.fetch_sessions as usize, share)
+    if !account.has_room(Resource::FetchSessions, core.node.config.fetch_sessions_max)
         || !account.has_room(
             Resource::FetchSessionPartitions,
             fetches.session_partitions_max(),

@@ -179,10 +179,13 @@ impl Shard {
             gauges.send_queue_bytes_max,
             queues.max().unwrap_or(0),
         );
+        // A core may have the sessions that the others leave.
+        let own = self.core.counters.fetch_sessions as usize;
+        let of_node = self.core.connections.accounts.used(Resource::FetchSessions);
         let sessions = core(
             "fetch_sessions",
-            config.fetch_sessions_max.div_ceil(self.core.cores.max(1)),
-            self.core.counters.fetch_sessions as usize,
+            (config.fetch_sessions_max + own).saturating_sub(of_node),
+            own,
         );
         let cold_reads = core("cold_reads", gauges.file_sends_max, gauges.file_sends);
         vec![
