@@ -276,6 +276,18 @@ impl Leader {
             _ => return None,
         }
 
+        // The former backup of another history would count until the new one reaches that history's end.
+        let is_of_other = self.head.as_ref().map(|it| it.author.owner) != self.settings.owner;
+        if self.settings.role == Role::Compacted
+            && head.previous.is_some()
+            && verdict != Verdict::Outdated
+            && (is_of_other || verdict != Verdict::Agrees)
+        {
+            edits.push(Edit::Restart {
+                complete_at: self.uploadable_end(cx.store),
+            });
+        }
+
         // A restore can abort transactions without a cut.
         let is_foreign = |it: &Undone| Some(it.range.marker) >= self.settings.restored_start;
         let has_undone = head
