@@ -1,6 +1,7 @@
 """The other user, whose every request has to succeed and whose connection has to stay open."""
 
 import itertools
+from collections.abc import Sequence
 
 from kit.messages import values
 from kit.queues import ACCEPT
@@ -34,19 +35,23 @@ class Bystander:
         # These are the oldest of their kinds, so eviction by age alone would take them first.
         self.client.ask(requests.commit(IDLE, requests.offsets(ORDERS)))
         self.idle_transactional = Producer(self.client.ask(requests.init_producer(IDLE)), IDLE)
-        self.transact(self.client, self.idle_transactional, commits=False)
+        self.transact(self.client, self.idle_transactional, self.partitions, commits=False)
         self.idle_write = Producer(self.client.ask(requests.init_producer())).write(LEDGER, [0])
         self.idle_written = self.client.ask(self.idle_write)
 
     def round(self) -> None:
-        """Does everything once. Large batches go to one shard after the other."""
+        """Does everything once, on one shard after the other.
+
+        Its producers stay in the node. On all shards at once, they would soon make the bystander
+        one of the largest holders.
+        """
         turn, partition = divmod(self.rounds, len(self.partitions))
         self.rounds += 1
         self.produce_and_consume(partition)
         self.consume(ARCHIVE, partition, turn % ARCHIVED_BATCHES)
         with self.stage.connect(BYSTANDER) as client:
             self.work_off_a_job(client)
-            self.start_everything(client)
+            self.start_everything(client, [partition])
 
     def finish(self) -> None:
         """The last checks, while the careless clients still hold what they got."""
@@ -55,12 +60,12 @@ class Bystander:
             self.consume(ARCHIVE, partition, 0)
         for user in (NEWCOMER, OPERATOR):
             with self.stage.connect(user) as client:
-                self.start_everything(client)
+                self.start_everything(client, self.partitions)
 
         committed = self.client.ask(Request("OffsetFetch", 5, group_id=IDLE))
         assert list(values(committed, "committed_offset")) == [1], "an idle group lost its offset"
         self.client.ask(requests.commit(IDLE, requests.offsets(ORDERS)))
-        self.transact(self.client, self.idle_transactional)
+        self.transact(self.client, self.idle_transactional, self.partitions)
         again = self.client.ask(self.idle_write)
         first, second = values([self.idle_written, again], "base_offset")
         assert first == second, "the duplicate of an idle producer's batch was appended"
@@ -93,7 +98,7 @@ class Bystander:
         client.ask(Request("ShareAcknowledge", 1, share_session_epoch=-1, topics=topics, **member))
         client.ask(Request("ShareGroupHeartbeat", 1, member_epoch=-1, **member))
 
-    def start_everything(self, client: Client) -> None:
+    def start_everything(self, client: Client, partitions: Sequence[int]) -> None:
         """A fetch session, groups of all kinds, a producer and a transaction."""
         fetched = client.ask(requests.fetch(LEDGER, self.partitions, 0, session_epoch=0))
         assert fetched["session_id"], f"{client.user} gets no fetch session"
@@ -114,13 +119,15 @@ class Bystander:
         # the empty ones already, so the codes do not matter.
         client.attempt(Request("DeleteGroups", 1, groups_names=groups))
 
-        client.ask(Producer(client.ask(requests.init_producer())).write(LEDGER, self.partitions))
+        client.ask(Producer(client.ask(requests.init_producer())).write(LEDGER, partitions))
         name = next(self.names)
-        self.transact(client, Producer(client.ask(requests.init_producer(name)), name))
+        self.transact(client, Producer(client.ask(requests.init_producer(name)), name), partitions)
 
-    def transact(self, client: Client, producer: Producer, commits: bool = True) -> None:
-        client.ask(producer.add(LEDGER, self.partitions))
-        client.ask(producer.write(LEDGER, self.partitions))
+    def transact(
+        self, client: Client, producer: Producer, partitions: Sequence[int], commits: bool = True,
+    ) -> None:
+        client.ask(producer.add(LEDGER, partitions))
+        client.ask(producer.write(LEDGER, partitions))
         client.ask(producer.add_group(PIPELINE))
         client.ask(producer.commit(PIPELINE, requests.offsets(ORDERS)))
         client.ask(producer.end(commits))

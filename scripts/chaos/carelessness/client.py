@@ -5,7 +5,9 @@ import socket
 import ssl
 import struct
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
 
 from kit.connection import Connection
 from kit.greedy_user import QuickScram
@@ -20,6 +22,8 @@ from .requests import Request
 TIMEOUT_S = 15
 RETRIED = {*COORDINATOR_NOT_READY, Error.CONCURRENT_TRANSACTIONS}
 QUIET_S, FLUSH_S = 1.5, 6
+Item = TypeVar("Item")
+Outcome = TypeVar("Outcome")
 
 
 class Client(Connection):
@@ -93,6 +97,11 @@ class Client(Connection):
         poll = select.poll()
         poll.register(self.socket, select.POLLIN)
         return bool(poll.poll(0))
+
+
+def concurrently(function: Callable[[Item], Outcome], items: Iterable[Item]) -> list[Outcome]:
+    with ThreadPoolExecutor(16) as pool:
+        return list(pool.map(function, items))
 
 
 def flush(clients: Sequence[Client]) -> None:

@@ -12,7 +12,7 @@ from kit.protocol import Error
 from kit.records import record_batch
 
 from . import requests
-from .client import RETRIED, Client
+from .client import RETRIED, Client, concurrently
 from .requests import METADATA, Producer, Request
 from .scenario import scenario
 from .stage import EVENTS, PARTITIONS, Stage
@@ -203,12 +203,15 @@ def members(stage: Stage) -> Iterator[str]:
 
 @scenario("share_sessions", sets=[f"group_share_max_share_sessions={SESSIONS_MAX}"])
 def share_sessions(stage: Stage) -> Iterator[str]:
-    opened = 0
-    for number, client in enumerate(stage.clients(SESSIONS_MAX + 20)):
-        member = requests.new_member(f"careless-{number % 10}")
+    groups = itertools.cycle(range(10 * stage.variant.scale))
+
+    def open_session(client: Client) -> bool:
+        member = requests.new_member(f"careless-{next(groups)}")
         client.ask(requests.share_join(member, EVENTS))
         response = client.attempt(requests.share_fetch(member, 0, stage.events_id, PARTITIONS, 0))
-        opened += not errors(response)
+        return not errors(response)
+
+    opened = sum(concurrently(open_session, stage.clients(SESSIONS_MAX + 20)))
     yield f"{opened} sessions"
     assert opened >= NEARLY_ALL * SESSIONS_MAX, f"only {opened} of {SESSIONS_MAX} sessions"
 
@@ -222,8 +225,9 @@ def unacknowledged_records(stage: Stage) -> Iterator[str]:
     groups = [f"careless-{number}" for number in range(60)]
     stage.start_at_earliest(*groups)
     workers = dict(zip(clients, map(requests.new_member, itertools.cycle(groups)), strict=False))
-    for client, member in workers.items():
-        client.attempt(requests.share_join(member, topic))
+
+    def join(client: Client) -> None:
+        client.attempt(requests.share_join(workers[client], topic))
 
     def fetch_all(wave: list[Client], epoch: int) -> int:
         fetches = [requests.share_fetch(workers[client], epoch, topic_id, width, 100)
@@ -232,9 +236,14 @@ def unacknowledged_records(stage: Stage) -> Iterator[str]:
             client.begin(request)
         return len(list(values(list(map(Client.response_to, wave, fetches)), "delivery_count")))
 
-    # In waves, or the sessions alone would take the memory before any record is delivered.
-    acquired = sum(fetch_all(clients[at:at + 5], epoch)
-                   for at in range(0, len(clients), 5) for epoch in range(3))
+    # In waves, or members and sessions would take the memory before any record is delivered.
+    first, later = clients[:len(groups)], clients[len(groups):]
+    concurrently(join, first)
+    acquired = sum(fetch_all(first[at:at + 5], epoch)
+                   for at in range(0, len(first), 5) for epoch in range(3))
+    concurrently(join, later)
+    acquired += fetch_all(later, 0)
+
     used = stage.metrics().used_share("group_memory_bytes")
     yield f"{acquired} batches acquired, {used:.0%} of group_memory_bytes"
     assert NEARLY_ALL <= used <= OVERFULL, f"they have filled {used:.0%} of group_memory_bytes"
@@ -245,7 +254,7 @@ def unacknowledged_records(stage: Stage) -> Iterator[str]:
 def fetch_sessions(stage: Stage) -> Iterator[str]:
     request = requests.fetch(EVENTS, EVERY_PARTITION, 0, session_epoch=0, max_wait_ms=0)
     clients = stage.clients(SESSIONS_MAX + 20)
-    opened = sum(client.ask(request)["session_id"] != 0 for client in clients)
+    opened = sum(concurrently(lambda client: client.ask(request)["session_id"] != 0, clients))
     yield f"{opened} sessions"
     assert opened >= NEARLY_ALL * SESSIONS_MAX, f"only {opened} of {SESSIONS_MAX} sessions"
 

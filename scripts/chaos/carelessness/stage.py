@@ -17,7 +17,7 @@ from kit.waiting import until
 from securing.requests import set_password
 
 from . import requests
-from .client import TIMEOUT_S, Client
+from .client import TIMEOUT_S, Client, concurrently
 from .requests import Request
 
 # The users. The operator is a super user, and writes the records that careless clients read.
@@ -104,7 +104,7 @@ class Stage:
     def clients(self, count: int = CLIENTS) -> list[Client]:
         """So many careless clients for each unit of the scale, divided among the careless users."""
         users = (self.users[at % len(self.users)] for at in range(count * self.variant.scale))
-        return [self.careless.enter_context(self.connect(user)) for user in users]
+        return [self.careless.enter_context(client) for client in concurrently(self.connect, users)]
 
     def create_topic(self, name: str, partitions: int, is_tiered: bool = False) -> bytes:
         """Returns the topic's id."""

@@ -10,7 +10,7 @@ from kit.waiting import until
 from securing.requests import filled
 
 from . import requests
-from .client import TIMEOUT_S, Client, flush
+from .client import TIMEOUT_S, Client, concurrently, flush
 from .requests import Request
 from .scenario import RECORDS, scenario
 from .stage import CARELESS, EVENTS, HISTORY, HISTORY_BATCHES, PARTITIONS, Stage, large_batch
@@ -109,15 +109,16 @@ def open_share_sessions(
     """Returns the next fetches of each worker, which wait for records without end."""
     names = [f"{CARELESS}-workers-{number}" for number in range(groups)]
     stage.start_at_earliest(*names)
-    fetches = {}
-    for client, group in zip(clients, itertools.cycle(names)):
-        member = requests.new_member(group)
+    turns = itertools.cycle(names)
+
+    def open_session(client: Client) -> list[Request]:
+        member = requests.new_member(next(turns))
         client.ask(requests.share_join(member, topic))
         client.ask(requests.share_fetch(member, 0, topic_id, 0, wait_ms=0))
-        fetches[client] = [
-            requests.share_fetch(member, epoch, topic_id, PARTITIONS, requests.FOREVER_MS)
-            for epoch in (1, 2, 3)]
-    return fetches
+        return [requests.share_fetch(member, epoch, topic_id, PARTITIONS, requests.FOREVER_MS)
+                for epoch in (1, 2, 3)]
+
+    return dict(zip(clients, concurrently(open_session, clients), strict=True))
 
 
 @scenario(*RECORDS)
