@@ -136,6 +136,18 @@ impl Leader {
         {
             return Some(Verdict::Conflicts(from));
         }
+        // While a backup is replaced, the previous one has the offsets that a short log may have reused.
+        let own_from = self.inherited_end?.max(self.settings.resumes_at);
+        let previous_end = head
+            .body
+            .previous
+            .as_ref()
+            .map_or(0, |it| it.end.min(head.body.complete_at));
+        if self.settings.role == Role::Compacted
+            && own_from < previous_end.min(store.log_end(log).0)
+        {
+            return Some(Verdict::Conflicts(start));
+        }
         if span.end <= start {
             let has_begun = span.end > 0 || head.body.history.is_some();
             let has_gap = is_history && has_begun && span.end.max(self.settings.first_kept) < start;
@@ -153,7 +165,6 @@ impl Leader {
             return Some(Verdict::Conflicts(start));
         }
         // The same before the read. Compaction may have rewritten the batches that would show it.
-        let own_from = self.inherited_end?.max(self.settings.resumes_at);
         if self.settings.role == Role::Compacted && own_from < span.end.min(comparison.log_end) {
             return Some(Verdict::Conflicts(start));
         }

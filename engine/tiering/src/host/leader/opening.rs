@@ -238,8 +238,8 @@ impl Leader {
             None => self.report_mismatch(cx, head, verdict, may_write),
         }
         self.conflicting = match (verdict, self.stage) {
-            (Verdict::Conflicts(from), Stage::Closed) => offsets_from(&head.span, from),
-            (Verdict::Stranded | Verdict::Short, _) => offsets_from(&head.span, start),
+            (Verdict::Conflicts(from), Stage::Closed) => offsets_from(head.complete(), from),
+            (Verdict::Stranded | Verdict::Short, _) => offsets_from(head.complete(), start),
             _ => 0,
         };
     }
@@ -385,7 +385,8 @@ impl Leader {
         verdict: Verdict,
         may_write: Result<(), TierError>,
     ) {
-        let (start, end) = (cx.store.log_start(self.session.log).0, head.span.end);
+        let start = cx.store.log_start(self.session.log).0;
+        let end = head.span.end.max(head.complete().end);
         let log_end = cx.store.log_end(self.session.log).0;
         let mut problem = match verdict {
             Verdict::Gap => format!(
