@@ -17,7 +17,7 @@ use highwater_meta::mirror::PAGE_MAX;
 use highwater_security::acl::{Acl, AclFilter, Permission};
 use highwater_security::groups::Membership;
 
-use self::scope::Scope;
+use self::scope::{Scope, SharedPermissions};
 pub(crate) use self::survey::Actor;
 use crate::MirrorError;
 use crate::error::is_denial;
@@ -111,10 +111,14 @@ impl<R: Runtime> Sites<R> {
             return Ok(());
         };
         let scope = self.scope(actor, [&theirs, &ours]).await?;
+        let shared = SharedPermissions::of(theirs.intersection(&ours));
 
         let (mut wanted, mut left_out) = (BTreeSet::new(), 0);
         for acl in &theirs {
             let mut copies = scope.restrict(acl);
+            if acl.permission == Permission::Deny && !scope.contains(acl) {
+                copies.extend(shared.restrict(acl));
+            }
             if !ours.contains(acl) {
                 left_out += usize::from(!scope.contains(acl));
             } else if !copies.is_empty() {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use highwater_base::mutants::mutant;
-use highwater_security::acl::{Acl, PatternType, ResourceType, WILDCARD};
+use highwater_security::acl::{Acl, PatternType, Permission, ResourceType, WILDCARD};
 
 /// A set of resource names.
 #[derive(Debug, Default)]
@@ -118,10 +118,53 @@ impl Scope {
     }
 }
 
+/// The names for which both clusters have the same permission. The mirror may have copied it while its
+/// scope was wider, so the source's denials have to keep following it.
+#[derive(Debug, Default)]
+pub(super) struct SharedPermissions<'a> {
+    /// `None` stands for roles, groups and the wildcard, which may include any user.
+    by_user: BTreeMap<Option<&'a str>, Scope>,
+    of_anybody: Scope,
+}
+
+fn single_user(acl: &Acl) -> Option<&str> {
+    acl.principal
+        .strip_prefix("User:")
+        .filter(|name| *name != WILDCARD)
+}
+
+impl<'a> SharedPermissions<'a> {
+    pub fn of(acls: impl Iterator<Item = &'a Acl>) -> SharedPermissions<'a> {
+        let mut shared = SharedPermissions::default();
+        for acl in acls.filter(|it| {
+            it.permission == Permission::Allow && it.resource_type != ResourceType::Cluster
+        }) {
+            for scope in [
+                shared.by_user.entry(single_user(acl)).or_default(),
+                &mut shared.of_anybody,
+            ] {
+                scope.0.entry(acl.resource_type).or_default().add(acl);
+            }
+        }
+        shared
+    }
+
+    /// The parts of a denial that limit these permissions.
+    pub fn restrict(&self, denial: &'a Acl) -> Vec<Acl> {
+        let Some(user) = single_user(denial) else {
+            return self.of_anybody.restrict(denial);
+        };
+        let scopes = [Some(user), None]
+            .into_iter()
+            .filter_map(|key| self.by_user.get(&key));
+        scopes.flat_map(|scope| scope.restrict(denial)).collect()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use highwater_base::prng::Prng;
-    use highwater_security::acl::{Operation, Permission};
+    use highwater_security::acl::Operation;
     use highwater_wire::pattern::Pattern;
 
     use super::*;
