@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use highwater_base::account::{Account, Charge, Party, Resource};
 use highwater_base::coordinator::WriteId;
+use highwater_base::crc::crc32c;
 use highwater_base::{Offset, Timestamp};
 
 use crate::record::Record;
@@ -66,7 +67,30 @@ impl Summary {
 /// Ids without a transaction, by the time of their last change.
 pub(crate) type Idle = BTreeSet<(Timestamp, Arc<str>)>;
 
-/// The ids of one party in a partition.
+/// Whose ids are evicted together.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Owner {
+    Party(Party),
+    /// The log records no party, so loaded ids are told apart by a hash of their text before any number
+    /// or UUID. An application that makes up ids gives them all the same beginning.
+    Stem(u8),
+}
+
+impl Owner {
+    fn of(id: &str, account: Option<&Account>) -> Owner {
+        if let Some(account) = account {
+            return Owner::Party(account.party().clone());
+        }
+        let before_digits = id
+            .split(|it: char| it.is_ascii_digit())
+            .next()
+            .unwrap_or(id);
+        let stem = before_digits.trim_end_matches(|it: char| it.is_ascii_hexdigit());
+        Owner::Stem(crc32c(stem.as_bytes()) as u8)
+    }
+}
+
+/// The ids of one owner in a partition.
 #[derive(Debug, Default)]
 pub(crate) struct Owned {
     pub idle: Idle,
@@ -90,7 +114,7 @@ impl Owned {
 
 #[derive(Debug, Default)]
 struct Indexes {
-    by_party: BTreeMap<Option<Party>, Owned>,
+    by_party: BTreeMap<Owner, Owned>,
     by_producer: BTreeMap<i64, Arc<str>>,
     idle: Idle,
     bytes: usize,
@@ -104,10 +128,7 @@ impl Indexes {
         }
         self.bytes += summary.bytes;
 
-        let owned = self
-            .by_party
-            .entry(account.map(Account::party).cloned())
-            .or_default();
+        let owned = self.by_party.entry(Owner::of(id, account)).or_default();
         owned
             .idle
             .extend(summary.idle_since_ms.map(|ms| (ms, Arc::clone(id))));
@@ -126,7 +147,7 @@ impl Indexes {
         }
         self.bytes -= summary.bytes;
 
-        let party = account.map(Account::party).cloned();
+        let party = Owner::of(id, account);
         let owned = self.by_party.get_mut(&party).expect("the id was added");
         if let Some(since_ms) = summary.idle_since_ms {
             owned.idle.remove(&(since_ms, Arc::clone(id)));
@@ -186,8 +207,7 @@ impl Ids {
         &self.indexes.idle
     }
 
-    /// `None` has the ids that nobody pays for.
-    pub fn by_party(&self) -> &BTreeMap<Option<Party>, Owned> {
+    pub fn by_party(&self) -> &BTreeMap<Owner, Owned> {
         &self.indexes.by_party
     }
 

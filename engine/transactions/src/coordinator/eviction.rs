@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_base::account::{Account, Need, Party, Resource};
+use highwater_base::account::{Account, Need, Resource};
 use highwater_base::allowance::{Allowance, NodeLimit};
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now, Timestamp};
 
 use super::{Coordinator, Totals};
-use crate::ids::PARTITION_BYTES;
+use crate::ids::{Owner, PARTITION_BYTES};
 use crate::partition::IDS_PER_STEP;
 use crate::request::Action;
 use highwater_base::coordinator::Phase;
@@ -178,8 +178,8 @@ impl Coordinator {
     }
 
     /// The parties whose ids are evicted, or `None` for all.
-    fn yielding_parties(&self) -> Option<Vec<Option<Party>>> {
-        let mut by_party = BTreeMap::<&Option<Party>, usize>::new();
+    fn yielding_parties(&self) -> Option<Vec<Owner>> {
+        let mut by_party = BTreeMap::<&Owner, usize>::new();
         for (party, owned) in self
             .partitions
             .values()
@@ -219,7 +219,7 @@ impl Coordinator {
     /// Considers the two longest idle ids of each partition, since one may be spared. False if none may go.
     fn remove_longest_idle(
         &mut self,
-        parties: Option<&[Option<Party>]>,
+        parties: Option<&[Owner]>,
         may_go: impl Fn(Phase, Timestamp, &str) -> bool,
     ) -> bool {
         let candidates = self.partitions.values().filter_map(|partition| {

@@ -123,6 +123,12 @@ fn a_party_that_makes_up_ids_evicts_only_its_own() {
         host.it.id_count() - 2
     );
 
+    host.restart_with(limits(100, AMPLE));
+    for number in 150..250 {
+        host.init_for(&careless, &format!("sink-{number}"));
+    }
+    assert!(host.knows("nightly"));
+
     drop(host);
     assert_eq!(accounts.largest(1), []);
 }
