@@ -32,8 +32,6 @@ use highwater_base::coordinator::Phase;
 
 /// Groups whose deadlines are looked at in one tick; the others follow in the next.
 const FIRED_PER_TICK_MAX: usize = 1000;
-/// Without free memory, groups may still gain a few members, so that their consumers can restart.
-const GROUP_BYTES_WHEN_FULL: usize = 4096;
 
 /// All groups of one core.
 #[derive(Debug)]
@@ -467,11 +465,10 @@ impl Coordinator {
         let mut turn = Turn {
             now,
             config: &self.config,
-            group_bytes_max: if self.memory.admits_growth(group, self.requester.as_ref()) {
-                self.config.group_bytes_max
-            } else {
-                GROUP_BYTES_WHEN_FULL
-            },
+            group_bytes_max: self
+                .memory
+                .members_limit(group, self.requester.as_ref())
+                .unwrap_or(self.config.group_bytes_max),
             record: group.record.clone(),
             topics: &self.topics,
             ids: &mut self.ids,

@@ -17,7 +17,7 @@ use highwater_base::account::{Account, Charge, Need, Resource};
 use highwater_base::allowance::{Allowance, NodeLimit};
 use highwater_base::mutants::mutant;
 
-use crate::classic::Classic;
+use crate::classic::{Classic, GroupState};
 use crate::coordinator::Coordinator;
 use crate::group::{Group, Membership};
 use crate::log_records::StoredOffset;
@@ -32,6 +32,8 @@ pub(crate) const ALLOCATION_BYTES: usize = 32;
 const MEMBER_ID_BYTES: usize = 96;
 /// A few partitions say little about the others, so their use is multiplied by at most this.
 const RESERVE_FACTOR_MAX: usize = 5;
+/// Without free memory, groups may still gain a few members, so that their consumers can restart.
+pub(crate) const GROUP_BYTES_WHEN_FULL: usize = 4096;
 /// A party is small below the limit divided by this.
 const SMALL_SHARES: usize = 128;
 
@@ -88,6 +90,26 @@ impl GroupMemory {
             ),
             None => !self.bytes.is_full(),
         }
+    }
+
+    /// The size up to which the members of a group may grow, if its party lacks room.
+    pub(crate) fn members_limit(
+        &self,
+        group: &Group,
+        requester: Option<&Requester>,
+    ) -> Option<usize> {
+        if self.admits_growth(group, requester) {
+            return None;
+        }
+
+        // A few more members in each of a large party's groups would take any amount.
+        let held = group
+            .charges
+            .as_ref()
+            .map_or(0, |it| it.account().held(Resource::GroupBytes));
+        let is_large = held >= self.bytes.max() / SMALL_SHARES;
+        let is_stopped = is_large && self.bytes.is_full() && group.state() != GroupState::Empty;
+        Some(if is_stopped { 0 } else { GROUP_BYTES_WHEN_FULL })
     }
 
     fn has_bytes_for_group(&self, requester: &Requester) -> bool {
@@ -221,6 +243,10 @@ impl Group {
             + self.offsets.len() * tree_bytes::<(i32, usize)>(1)
             + tree_bytes::<(Arc<[u8]>, Slot<Arc<[u8]>>)>(self.consumer_records.len())
             + match &mut self.membership {
+                // Until they are durable, the assignments wait beside their record.
+                Membership::Classic(it) if it.assigning.is_some() => {
+                    it.measure() + self.record.latest().map_or(0, |record| record.len())
+                }
                 Membership::Classic(it) => it.measure(),
                 Membership::Consumer(it, _) => it.measure(),
             }

@@ -6,6 +6,7 @@ use highwater_base::ErrorCode;
 
 use crate::answer::{GroupAnswer, LeftMember, SyncAnswer};
 use crate::classic::{Classic, GroupState};
+use crate::memory::GROUP_BYTES_WHEN_FULL;
 use crate::port::Ticket;
 use crate::request::{LeavingMember, MemberIdentity, SyncRequest};
 use crate::turn::{Gate, Turn, write_error};
@@ -79,7 +80,8 @@ impl Classic {
         let former: usize = self.members.values().map(|m| m.assignment.len()).sum();
         // Without free memory a group still rebalances, with assignments of about the former size.
         let recorded = turn.record.latest().map_or(0, |record| record.len());
-        let lacks_memory = assigned > turn.group_bytes_max + former.max(recorded);
+        let lacks_memory =
+            assigned > turn.group_bytes_max.max(GROUP_BYTES_WHEN_FULL) + former.max(recorded);
         if self.bytes - former + assigned > turn.config.group_bytes_max || lacks_memory {
             let code = if lacks_memory && turn.group_bytes_max < turn.config.group_bytes_max {
                 ErrorCode::GroupMaxSizeReached
