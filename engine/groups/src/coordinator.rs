@@ -123,7 +123,11 @@ impl Coordinator {
         out: &mut Outbox,
     ) {
         let added = account.zip(request.added_bytes());
-        self.requester = added.map(|(account, bytes)| Requester { account, bytes });
+        self.requester = added.map(|(account, bytes)| Requester {
+            continues_flood: self.continues_flood(request.group(), &account),
+            account,
+            bytes,
+        });
         self.handle(now, ticket, request, out);
         self.requester = None;
     }

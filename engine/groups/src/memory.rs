@@ -11,6 +11,7 @@
 //! the node led all its partitions of `__consumer_offsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use highwater_base::account::{Account, Charge, Need, Resource};
@@ -22,6 +23,7 @@ use crate::coordinator::Coordinator;
 use crate::group::{Group, Membership};
 use crate::log_records::StoredOffset;
 use crate::member::Member;
+use crate::offsets_partition;
 use crate::request::CommitRequest;
 use crate::slot::Slot;
 use highwater_base::coordinator::Phase;
@@ -34,6 +36,10 @@ const MEMBER_ID_BYTES: usize = 96;
 const RESERVE_FACTOR_MAX: usize = 5;
 /// Without free memory, groups may still gain a few members, so that their consumers can restart.
 pub(crate) const GROUP_BYTES_WHEN_FULL: usize = 4096;
+/// So many unused groups with one stem, or a quarter of a partition, are a flood.
+const FLOOD_GROUPS: usize = 256;
+/// A party with fewer groups is never taken for the cause of a flood.
+const FLOOD_EXEMPT_GROUPS: usize = 4;
 /// A party is small below the limit divided by this.
 const SMALL_SHARES: usize = 128;
 
@@ -136,6 +142,8 @@ impl GroupMemory {
 pub(crate) struct Requester {
     pub account: Account,
     pub bytes: usize,
+    /// See [`Coordinator::continues_flood`].
+    pub continues_flood: bool,
 }
 
 /// Whether a party may add `bytes` to the memory of groups.
@@ -155,6 +163,12 @@ fn is_admitted(all: &Allowance, need: Need, held: usize, used: usize) -> bool {
     let max = all.max();
     need.is_admitted(held, used, max)
         || held < max / SMALL_SHARES && all.used() < max.saturating_add(max / 8)
+}
+
+/// The text of an id before any number or UUID.
+fn stem_of(id: &str) -> &str {
+    let end = id.find(|it: char| it.is_ascii_digit()).unwrap_or(id.len());
+    id[..end].trim_end_matches(|it: char| it.is_ascii_hexdigit())
 }
 
 /// What a party pays for one group, or for the pending offsets of one transaction.
@@ -285,13 +299,39 @@ impl Coordinator {
         self.memory.led_partitions.set(led);
     }
 
+    /// Whether a new group would take from the reserve, and is named like many that were loaded and never
+    /// used again. Otherwise the party that has made those up would count as new after each restart.
+    pub(crate) fn continues_flood(&self, id: &str, account: &Account) -> bool {
+        let memory = &self.memory;
+        let is_tight =
+            memory.groups.is_tight() || memory.bytes_with_reserve() >= memory.bytes.tight_at();
+        // Another party may happen to use such names.
+        if !is_tight || account.held(Resource::Groups) < FLOOD_EXEMPT_GROUPS {
+            return false;
+        }
+        let here = self
+            .partitions
+            .get(&offsets_partition(id, self.config.offsets_partitions));
+        let Some(groups) = here.map(|it| &it.groups).filter(|it| !it.contains_key(id)) else {
+            return false;
+        };
+
+        let stem = stem_of(id);
+        let neighbours = groups.range::<str, _>((Bound::Included(stem), Bound::Unbounded));
+        let unused = neighbours
+            .take(2 * FLOOD_GROUPS)
+            .filter(|(id, group)| group.charges.is_none() && stem_of(id) == stem);
+        unused.count() > FLOOD_GROUPS.min(groups.len() / 4)
+    }
+
     /// Whether there is no room for another group of the requester.
     pub(crate) fn is_full(&self) -> bool {
         let memory = &self.memory;
         if let Some(requester) = &self.requester {
-            return !requester
-                .account
-                .has_room_in(&memory.groups, Resource::Groups, Need::New)
+            return requester.continues_flood
+                || !requester
+                    .account
+                    .has_room_in(&memory.groups, Resource::Groups, Need::New)
                 || !memory.has_bytes_for_group(requester) && !mutant("M06");
         }
         memory.groups.is_full()
