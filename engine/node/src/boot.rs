@@ -415,6 +415,7 @@ pub(crate) fn reactor_config(
         } else {
             highwater_objects::Threads::descriptors(cpus.cores)
         },
+        spared_cache_bytes: (config.tail_cache_mb << 20) / 16,
         unsent_bytes_max: (config.receive_buffers_mb << 20) / 2,
         receive_bytes_max: config.receive_buffers_mb << 20,
         frame_receive_timeout: Duration::from_millis(config.frame_receive_timeout_ms as u64),

@@ -97,6 +97,8 @@ pub struct ReactorConfig {
     pub send_bytes_max: usize,
     /// Memory of all unsent responses to clients, on one core.
     pub unsent_bytes_max: usize,
+    /// Unsent records of the tail cache that a party may keep on a core even while the cache is short.
+    pub spared_cache_bytes: usize,
     /// Connections of clients to the whole process.
     pub connections_max: usize,
     /// The same from one IP address.
@@ -160,6 +162,7 @@ impl Default for ReactorConfig {
             receive_bytes_max: 128 * 1024 * 1024,
             frame_receive_timeout: Duration::from_secs(120),
             send_bytes_max: 64 * 1024 * 1024,
+            spared_cache_bytes: 8 * 1024 * 1024,
             unsent_bytes_max: 128 * 1024 * 1024,
             connections_max: 20_000,
             connections_per_address_max: usize::MAX,

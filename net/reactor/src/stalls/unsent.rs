@@ -4,7 +4,7 @@
 //! |---|---|
 //! | responses and waiting requests | it is over its share of the `send_budget` |
 //! | records outside the tail cache | it holds more than half of what is free |
-//! | records in the tail cache | a cache is short, and no party with stalled connections holds twice as much |
+//! | records in the tail cache | a cache is short, and it is a large holder with stalled connections |
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -52,12 +52,8 @@ pub(super) fn free_memory<S: Service>(core: &Core<S>, timeout: Duration) {
         let largest = holders
             .map(|it| it.connection.account().shared.held(resource))
             .max();
-        close_excess(
-            &stalled,
-            resource,
-            |held| held.cached,
-            |_| largest.unwrap_or(0) / 2,
-        );
+        let share = core.config.spared_cache_bytes.max(largest.unwrap_or(0) / 2);
+        close_excess(&stalled, resource, |held| held.cached, |_| share);
     }
 }
 
