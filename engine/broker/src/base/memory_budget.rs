@@ -38,6 +38,7 @@ const UNSENT_RECORDS_BYTES_MIN: usize = 32 << 20;
 const GROUP_BYTES: usize = 2 << 10;
 /// The groups of a login, and the copy in `Caller::narrowed`.
 const CALLER_GROUPS_BYTES: usize = 2 * GROUPS_BYTES_MAX;
+const USUAL_CALLER_GROUPS_BYTES: usize = 32 << 10;
 /// A port's revocation lists, from a file of the largest size with the shortest entries.
 const REVOCATION_LISTS_BYTES: usize = 24 << 20;
 /// Parsing such a file while the previous lists are in use. The ports reload one after another.
@@ -83,6 +84,8 @@ pub struct MemoryBudget {
     pub rings_bytes: usize,
     /// Idle connections (`connections_max`).
     pub connections_bytes: usize,
+    /// The part of that for logins with unusually many groups.
+    large_logins_bytes: usize,
     /// Consumer groups and their committed offsets (`group_memory_bytes`).
     pub groups_bytes: usize,
     /// The producers of all partitions (`producer_memory_bytes`).
@@ -144,6 +147,9 @@ impl MemoryBudget {
             rings_bytes: MAILBOX_BYTES * cores * cores,
             connections_bytes: config.connections_max
                 * (IDLE_CONNECTION_BYTES + usize::from(has_groups) * CALLER_GROUPS_BYTES),
+            large_logins_bytes: usize::from(has_groups)
+                * config.connections_max
+                * (CALLER_GROUPS_BYTES - USUAL_CALLER_GROUPS_BYTES),
             compaction_bytes: config.compaction_map_bytes * cores,
             mirror_bytes: config.mirror_memory_mb << 20,
             revocations_bytes: revocations_bytes(config),
@@ -214,6 +220,7 @@ impl MemoryBudget {
             - self.unsent_records_bytes
             - self.subscriptions_bytes
             - self.tls_bytes
+            - self.large_logins_bytes
     }
 
     /// All of it.
