@@ -88,13 +88,7 @@ impl Shard {
             let mut cx = self.split(now, out).1;
             cx.fetch(|all, cx| all.complete_all_early(cx, id));
         }
-        let request = Request {
-            connection: id,
-            sequence,
-            api_key,
-            version: header.api_version,
-            correlation_id: header.correlation_id,
-        };
+        let request = request_of(id, sequence, api_key, &header);
         if is_denied(&mut self.core, api, &request, out) {
             return Ok(Admission::Begun);
         }
@@ -113,6 +107,22 @@ impl Shard {
             CloseReason::new(format!("{api_key:?} version {}: {error}", request.version))
         })?;
         Ok(Admission::Begun)
+    }
+}
+
+#[inline]
+fn request_of(
+    connection: ConnectionId,
+    sequence: u64,
+    api_key: ApiKey,
+    header: &RequestHeader<'_>,
+) -> Request {
+    Request {
+        connection,
+        sequence,
+        api_key,
+        version: header.api_version,
+        correlation_id: header.correlation_id,
     }
 }
 

@@ -34,6 +34,11 @@ fn core(core: u16) -> CoreFigures {
             reason: "tls".to_owned(),
             connections: 3,
         }],
+        holders: vec![crate::figures::Holder {
+            party: "User:shop".into(),
+            resource: "groups".into(),
+            amount: 3,
+        }],
         clients: vec![SoftwareConnections {
             software: ClientSoftware {
                 name: "librdkafka".to_owned(),

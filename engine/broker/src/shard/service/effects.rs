@@ -17,6 +17,7 @@ use crate::base::reads::PendingRead;
 use crate::base::shutdown::Stop;
 use crate::base::slab::Key;
 use crate::base::{client_state, quarantine};
+use crate::core::Core;
 use crate::core::calls::{NodeCall, Reply};
 use crate::core::format;
 use crate::owners::metadata::Applied;
@@ -189,9 +190,7 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
         StoreEvent::DamagedHeader { path, error, .. } => {
             tracing::error!(%error, path, "a segment's header is corrupt, its batches are not");
         }
-        StoreEvent::ProducerMemoryShort => {
-            client_state::warn_of_producers(&cx.core.store, &cx.core.connections.accounts)
-        }
+        StoreEvent::ProducerMemoryShort => warn_of_producers(cx.core),
         StoreEvent::DamagedSidecar { path } => {
             tracing::warn!(%path, "replacing a corrupt file beside a segment; no record is lost");
         }
@@ -294,4 +293,8 @@ pub(super) fn perform_commands(cx: &mut Context<'_>) {
                 .await_log_start(cx.core, reply_to, Err(ErrorCode::PolicyViolation), cx.out),
         }
     }
+}
+
+fn warn_of_producers(core: &Core) {
+    client_state::warn_of_producers(&core.store, &core.connections.accounts);
 }
