@@ -125,7 +125,9 @@ async function moves(view) {
  * @param {Cluster} cluster
  */
 function holders(view, cluster) {
-  const rows = cluster.nodes.flatMap((node) => (node.holders ?? []).map((it) => ({ ...it, node: node.id })));
+  const rows = cluster.nodes.flatMap((node) =>
+    (node.holders ?? []).map((it) => ({ ...it, node: node.id })),
+  );
   const unknown = cluster.nodes.filter((node) => !node.holders).map((node) => node.id);
   const table = view.table(
     "Largest holders",
@@ -135,7 +137,12 @@ function holders(view, cluster) {
       ["Resource", (it) => it.resource.replaceAll("_", " "), "text"],
       ["Principal or address", (it) => it.party, "text"],
       ["Node", (it) => it.node, "number"],
-      ["Held", (it) => (it.resource.endsWith("bytes") ? bytes : count)(it.amount), "number", (it) => it.amount],
+      [
+        "Held",
+        (it) => (it.resource.endsWith("bytes") ? bytes : count)(it.amount),
+        "number",
+        (it) => it.amount,
+      ],
     ],
     "holders",
   );
