@@ -96,6 +96,11 @@ impl Connections {
         self.open.get_mut(&id)
     }
 
+    /// [`Connections::get_mut`], for a caller that needs the accounts meanwhile.
+    pub fn with_accounts(&mut self, id: ConnectionId) -> (Option<&mut Connection>, &Accounts) {
+        (self.open.get_mut(&id), &self.accounts)
+    }
+
     /// The account of a connection's party; `None` when its client is gone.
     #[must_use]
     pub fn account(&self, id: ConnectionId) -> Option<&Account> {

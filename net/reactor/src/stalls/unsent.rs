@@ -57,7 +57,7 @@ pub(super) fn free_memory<S: Service>(core: &Core<S>, timeout: Duration) {
     }
 }
 
-/// Ends connections that were reset while a parked request keeps them from being read or written.
+/// Ends connections that were reset while a parked request, or their party's share, keeps them unread.
 pub(super) fn close_broken<S: Service>(core: &Core<S>) {
     let is_tight = core.send_budget.is_tight();
     for connection in core
@@ -67,13 +67,15 @@ pub(super) fn close_broken<S: Service>(core: &Core<S>) {
         .filter(|it| is_tight || it.paused.get())
     {
         let held = core.service(|service| service.footprint(connection.id));
+        let waits =
+            held.total() >= CHARGED_BYTES_MIN || !connection.account().send_queue.is_empty();
         let mut polled = libc::pollfd {
             fd: connection.fd,
             events: 0,
             revents: 0,
         };
         // SAFETY: the entry lives for the call, and a listed connection's descriptor is open.
-        if held.total() >= CHARGED_BYTES_MIN && unsafe { libc::poll(&mut polled, 1, 0) } > 0 {
+        if waits && unsafe { libc::poll(&mut polled, 1, 0) } > 0 {
             connection.abort(CloseReason::of(CloseKind::Network, "reset by the client"));
         }
     }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use highwater_base::account::{Account, Charge, Resource};
+use highwater_base::account::{Account, Accounts, Charge, Need, Resource};
 use highwater_base::limits::FETCH_SESSION_PARTITIONS_MAX;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_meta::image::LookupMap;
@@ -130,7 +130,7 @@ impl FetchSession {
         }
         let mut session = FetchSession {
             _charge: account.charge(Resource::FetchSessions, 1),
-            partitions_charge: account.charge(Resource::FetchSessionPartitions, targets.len()),
+            partitions_charge: account.charge(Resource::FetchSessionPartitions, 0),
             id,
             next_epoch: 1,
             partitions: Vec::with_capacity(targets.len()),
@@ -164,15 +164,21 @@ impl FetchSession {
 
     /// Charges the partitions that were added. False if the party has no room for them.
     #[inline]
-    pub fn charge_growth(&mut self, partitions_max: usize) -> bool {
+    pub fn charge_growth(&mut self, accounts: &Accounts, partitions_max: usize) -> bool {
         let charge = &mut self.partitions_charge;
         if self.partitions.len() <= charge.amount() {
             return true;
         }
-        let has_room = charge
-            .account()
-            .has_room(Resource::FetchSessionPartitions, partitions_max);
-        charge.set(self.partitions.len());
+
+        let (resource, added) = (
+            Resource::FetchSessionPartitions,
+            self.partitions.len() - charge.amount(),
+        );
+        let (held, used) = (charge.account().held(resource), accounts.used(resource));
+        let has_room = Need::New.is_admitted(held + added, used + added, partitions_max);
+        if has_room {
+            charge.add(added);
+        }
         has_room
     }
 
@@ -264,7 +270,7 @@ impl FetchSession {
 
 #[cfg(test)]
 mod tests {
-    use highwater_base::account::{Accounts, Party};
+    use highwater_base::account::Party;
 
     use super::*;
 

@@ -90,14 +90,14 @@ fn session_of(
     let wanted = SessionRequest::of(decoded.session_id, decoded.session_epoch);
     if let SessionRequest::Continue { id, epoch } = wanted {
         list_targets(core, fetches, decoded, by_id, targets);
-        let connection = core.connections.get_mut(request.connection);
+        let (connection, accounts) = core.connections.with_accounts(request.connection);
         let session = connection.and_then(|connection| connection.session.as_mut());
         let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         session.advance(id, epoch)?;
         let updated = targets
             .iter_mut()
             .try_for_each(|target| session.update(target));
-        if !session.charge_growth(fetches.session_partitions_max()) {
+        if !session.charge_growth(accounts, fetches.session_partitions_max()) {
             end_session(core, request);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
@@ -182,16 +182,14 @@ fn open_session(
     targets: &mut [FetchTarget],
 ) -> Option<FetchSession> {
     let account = core.connections.account(request.connection)?;
-    if !account.has_room(Resource::FetchSessions, core.node.config.fetch_sessions_max)
-        || !account.has_room(
-            Resource::FetchSessionPartitions,
-            fetches.session_partitions_max(),
-        )
-    {
-        core.counters.fetch_sessions_refused += 1;
-        return None;
+    if account.has_room(Resource::FetchSessions, core.node.config.fetch_sessions_max) {
+        let mut session = FetchSession::open(account, fetches.new_session_id(core), targets)?;
+        if session.charge_growth(&core.connections.accounts, fetches.session_partitions_max()) {
+            return Some(session);
+        }
     }
-    FetchSession::open(account, fetches.new_session_id(core), targets)
+    core.counters.fetch_sessions_refused += 1;
+    None
 }
 
 /// The partitions named in a request. Topics that are known keep their name without a copy.
