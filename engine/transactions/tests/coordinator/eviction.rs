@@ -124,6 +124,7 @@ fn a_party_that_makes_up_ids_evicts_only_its_own() {
     );
 
     host.restart_with(limits(100, AMPLE));
+    host.it.supply(host.now, 5000..6000, &mut host.out);
     for number in 150..250 {
         host.init_for(&careless, &format!("sink-{number}"));
     }
