@@ -22,7 +22,7 @@ HTTP_TIMEOUT_S = 30
 
 def fetch(pom: Path = POM) -> Path:
     """Installs a JDK and Maven if they are missing, and returns the directory with the jars."""
-    packages.run([ROOT / "scripts" / "interop" / "install.py", "java-tools"])
+    packages.run([ROOT / "tests" / "clients" / "install.py", "java-tools"])
     jars: Path = packages.CACHE / pom.parent.name
 
     def download() -> None:

@@ -45,7 +45,7 @@ def pair(bench: Bench, address: str, topic: str, load: tuple[int, ...]) -> list[
 
 
 def measure(bench: Bench, _options: Namespace) -> list[Line]:
-    commands.output(sys.executable, ROOT / "scripts/interop/install.py", "rdkafka", limit_s=1800)
+    commands.output(sys.executable, ROOT / "tests/clients/install.py", "rdkafka", limit_s=1800)
     bench.serve_where_the_disk_interrupts()
     lines = []
 

@@ -9,7 +9,7 @@ from collections import namedtuple
 from kit.checks import FAILURES, reason
 from kit.cluster import NODES, Cluster
 from kit.kafka_cluster import KafkaCluster
-from node_losses import loss_of
+from clusters.node_losses import loss_of
 
 from . import catching_up, leader_changes, overload, replicated, scale, volumes
 from .bench import Bench, Line

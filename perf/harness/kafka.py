@@ -18,7 +18,7 @@ from kit.binary import ROOT
 from .machine import CannotMeasure
 from .processes import pinned
 
-POM = ROOT / "scripts" / "interop" / "java" / "broker-pom.xml"
+POM = ROOT / "tests" / "clients" / "java" / "broker-pom.xml"
 # Releases with long-term support that Kafka 4 runs on; its documentation advises the newest.
 JAVA_RELEASES = (25, 21, 17)
 JAVA_HOMES = Path("/usr/lib/jvm")

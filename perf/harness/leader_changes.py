@@ -2,7 +2,7 @@
 
 import functools
 
-from node_losses import loss_of
+from clusters.node_losses import loss_of
 from timing.producers import (
     THROUGH_S, during, librdkafka, percentile, wait_until_through, waited_ms,
 )

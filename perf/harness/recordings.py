@@ -80,7 +80,7 @@ def java_records(client: str, work: Path) -> list[object]:
 
 def run_client(client: str, address: str, work: Path) -> None:
     if client == "librdkafka":
-        words = [environments.CONFLUENT.install(), "-c", LIBRDKAFKA, f"bootstrap.servers={address}"]
+        words = [environments.TESTS.install(), "-c", LIBRDKAFKA, f"bootstrap.servers={address}"]
     else:
         fetch()
         words = [

@@ -4,10 +4,14 @@ import struct
 import sys
 import unittest
 
+import pytest
+
 from kit import machine
 
 from .counters import Work, counting_copies, per_unit
 from .windows import Sample, alternate
+
+pytestmark = pytest.mark.middle
 
 
 class Costs(unittest.TestCase):

@@ -4,12 +4,16 @@ import json
 import unittest
 from types import SimpleNamespace
 
+import pytest
+
 from harness.bench import Line, at_least, at_most
 from harness.durable import busiest_core, forwarding_pair
 from harness import machine
 from harness.machine import ATTEMPTS, CannotMeasure, Noise
 from harness.report import KEYS, as_json, number, spread, table
 from harness.warm_kafka import has_levelled
+
+pytestmark = pytest.mark.middle
 
 
 class WarmUpTest(unittest.TestCase):
@@ -133,7 +137,3 @@ class NoiseTest(unittest.TestCase):
         noise, result = self.measure([99, 70, 80, 90])
         self.assertEqual((ATTEMPTS, result), (4, 2))
         self.assertIn("(up to 30%)", noise.describe())
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -9,11 +9,15 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
+import pytest
+
 from harness import count_command
 from harness.callgrind import Count, CountFailed, read_profile
 from harness.instructions import (
     TOLERANCE, as_json, compare, differences, entry, growth, table,
 )
+
+pytestmark = pytest.mark.middle
 
 # Two functions that call a third; names are given once and then by number.
 PROFILE = """\
@@ -202,7 +206,3 @@ class CommandTest(unittest.TestCase):
         with mock.patch("shutil.which", return_value=None), contextlib.redirect_stderr(errors):
             self.assertEqual(count_command.main([]), 2)
         self.assertIn("apt-get install valgrind", errors.getvalue())
-
-
-if __name__ == "__main__":
-    unittest.main()

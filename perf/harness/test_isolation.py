@@ -5,10 +5,14 @@ import sys
 import unittest
 from argparse import Namespace
 
+import pytest
+
 from . import report
 from .bench import STILL_DESCRIPTORS
 from .isolation import QUANTILES, lines_of
 from .processes import Holder
+
+pytestmark = pytest.mark.middle
 
 
 def a_round(bare_us, quiet_us, storm_us):
@@ -40,7 +44,3 @@ class Isolation(unittest.TestCase):
             self.assertEqual(still.figures, {"descriptors": 40})
             self.assertGreater(len(os.listdir(f"/proc/{still.process.pid}/fd")), 40)
         self.assertEqual(still.process.returncode, 0)
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -2,7 +2,11 @@
 
 import unittest
 
+import pytest
+
 from harness.omission import check, label, tolerance, waiting_quantile
+
+pytestmark = pytest.mark.middle
 
 PAUSE_S, PERIOD_S = 0.2, 5.0
 QUIET = {"p50_us": 300.0}
@@ -54,7 +58,3 @@ class OmissionTest(unittest.TestCase):
 
     def test_names_are_as_people_write_them(self):
         self.assertEqual([label("p99_us"), label("p99_9_us")], ["p99", "p99.9"])
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -3,10 +3,14 @@
 import json
 import unittest
 
+import pytest
+
 from harness import kafka, peers_report, peers_rows
 from harness.load_generator import checked, ladder_of, series_of
 from harness.machine import CannotMeasure
 from harness.peers_rows import HIGHWATER, KAFKA, KAFKA_SYNC, LARGER, ONE_CORE, SMALLER
+
+pytestmark = pytest.mark.middle
 
 
 def figures(**changes):
@@ -190,7 +194,3 @@ class KafkaSettingsTest(unittest.TestCase):
         self.assertIn("-Xms1g", options)
         self.assertIn("-Xmx1g", options)
         self.assertIn("-XX:+UseG1GC", options)
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -2,8 +2,12 @@ import os
 import unittest
 from unittest import mock
 
+import pytest
+
 from distribution import archives
 from kit import machine
+
+pytestmark = pytest.mark.middle
 
 
 def obstacle(rustup):

@@ -1,6 +1,10 @@
 import unittest
 
+import pytest
+
 from distribution import notices
+
+pytestmark = pytest.mark.middle
 
 
 class NoticesTest(unittest.TestCase):

@@ -1,0 +1,1 @@
+"""Clusters that form, change, fail and recover."""

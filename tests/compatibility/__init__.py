@@ -1,0 +1,1 @@
+"""The data and the nodes of earlier releases."""

@@ -1,0 +1,1 @@
+"""Every kind of corruption of a data directory."""

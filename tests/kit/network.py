@@ -1,0 +1,126 @@
+"""A network of its own for each node of a cluster, so that one can be cut off from the others.
+
+A node has two cables: one to clients, which reach it on 10.X.Y.N port 9092, and one to the other
+nodes. On both of them packets can get lost, all or some, each direction for itself. That closes no
+connection: nothing arrives any more, as when a switch dies. Those from other nodes can be late as
+well. Needs root, and the network namespaces, nftables and tbf of Linux.
+"""
+
+import contextlib
+import itertools
+import shutil
+from pathlib import Path
+
+from kit import addresses, packages
+from kit.cluster import Place
+from kit.machine import run
+
+CLIENT_PORT, PEER_PORT = 9092, 9093
+# Stands where a node does, in what gets lost.
+CLIENTS = "clients"
+# Of the 256 addresses the upper half is for what nodes say to each other.
+CLIENTS_HOST, PEERS_OFFSET = 126, 128
+# One packet passes a narrow cable at once.
+BURST_BYTES = 1600
+
+
+class Network:
+    """A context manager; nothing of it is left behind."""
+
+    def __init__(self, nodes):
+        self.nodes = range(1, nodes + 1)
+        # Two runs at the same time have different ones.
+        number = addresses.number("network", range(25_000))
+        self.name = f"hw{number}"
+        self.subnet = f"10.{100 + number % 100}.{number // 100}"
+        self.clients, self.peers = f"{self.name}c", f"{self.name}p"
+        # By node and whom it does not hear well, how many packets of a hundred it misses.
+        self.missed = {node: {} for node in self.nodes}
+        self.stack = contextlib.ExitStack()
+
+    def __enter__(self):
+        with self.stack:
+            for bridge in (self.clients, self.peers):
+                self._make(["link", "add", bridge, "type", "bridge"], ["link", "del", bridge])
+                run("ip", "link", "set", bridge, "up")
+            address = f"{self.subnet}.{CLIENTS_HOST}/25"
+            run("ip", "address", "add", address, "dev", self.clients)
+            for node in self.nodes:
+                self._connect(node)
+            self.stack = self.stack.pop_all()
+        return self
+
+    def __exit__(self, *_):
+        self.stack.close()
+
+    def _make(self, words, undo):
+        run("ip", *words)
+        self.stack.callback(run, "ip", *undo)
+
+    def _connect(self, node):
+        space = f"{self.name}n{node}"
+        self._make(["netns", "add", space], ["netns", "del", space])
+        run("ip", "-n", space, "link", "set", "lo", "up")
+        for bridge, host in ((self.clients, node), (self.peers, PEERS_OFFSET + node)):
+            cable = f"{bridge}{node}"
+            end = ["peer", "name", bridge, "netns", space]
+            # A network namespace ends some time after it was deleted, and its cables with it.
+            self._make(["link", "add", cable, "type", "veth", *end], ["link", "del", cable])
+            run("ip", "link", "set", cable, "master", bridge, "up")
+            run("ip", "-n", space, "address", "add", f"{self.subnet}.{host}/25", "dev", bridge)
+            run("ip", "-n", space, "link", "set", bridge, "up")
+
+    def places(self):
+        """Where the nodes of a cluster run."""
+        return [
+            Place(
+                host=f"{self.subnet}.{node}", port=CLIENT_PORT,
+                peer_address=f"{self.subnet}.{PEERS_OFFSET + node}:{PEER_PORT}",
+                prefix=("ip", "netns", "exec", f"{self.name}n{node}"),
+            )
+            for node in self.nodes
+        ]
+
+    def bytes_between_nodes(self):
+        """Sent by all nodes to others since they have cables, with the headers of packets."""
+        cables = (Path(f"/sys/class/net/{self.peers}{node}") for node in self.nodes)
+        return sum(int((cable / "statistics/rx_bytes").read_text()) for cable in cables)
+
+    def lose(self, links, percent=100):
+        """So much of what is sent gets lost on these links, pairs of sender and receiver, and
+        nothing on all others. Clients can be senders."""
+        missed = {node: {} for node in self.nodes}
+        for sender, receiver in links:
+            missed[receiver][sender] = percent
+        for node in self.nodes:
+            if missed[node] != self.missed[node]:
+                self._filter(node, missed[node])
+        self.missed = missed
+
+    def _filter(self, node, missed):
+        if shutil.which("nft") is None:
+            packages.apt_install("nftables")
+        rules = ["flush ruleset", "add table inet loss"]
+        rules.append("add chain inet loss input { type filter hook input priority 0; }")
+        for sender, percent in missed.items():
+            host = CLIENTS_HOST if sender == CLIENTS else PEERS_OFFSET + sender
+            some = f"numgen random mod 100 < {percent} " if percent < 100 else ""
+            rules.append(f"add rule inet loss input ip saddr {self.subnet}.{host} {some}drop")
+        run("ip", "netns", "exec", f"{self.name}n{node}", "nft", "; ".join(rules))
+
+    @contextlib.contextmanager
+    def delayed(self, node, kilobits_per_second, wait_ms_max):
+        """What other nodes send to this one queues in front of a narrow cable; what would wait
+        longer is lost. Not every kernel has netem, which delays without narrowing."""
+        cable = ("dev", f"{self.peers}{node}", "root")
+        queue = f"tbf rate {kilobits_per_second}kbit burst {BURST_BYTES} latency {wait_ms_max}ms"
+        run("tc", "qdisc", "add", *cable, *queue.split())
+        try:
+            yield
+        finally:
+            run("tc", "qdisc", "del", *cable)
+
+    def links_of(self, nodes):
+        """Those between each of these nodes and every other one, in both directions."""
+        pairs = itertools.permutations(self.nodes, 2)
+        return [pair for pair in pairs if not set(pair).isdisjoint(nodes)]

@@ -1,0 +1,1 @@
+"""The commands and links of the README and the manual."""

@@ -1,0 +1,1 @@
+"""Every workload under every fault."""

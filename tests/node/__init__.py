@@ -1,0 +1,1 @@
+"""One node: invalid input, overload, its surroundings, kills."""

@@ -1,0 +1,209 @@
+"""Kills a broker with SIGKILL at random moments under load and checks every acknowledged record.
+
+One idempotent producer per partition numbers its records 0, 1, 2, ... and keeps up to five
+batches in flight. After each kill the broker is started again on the same directory and whatever
+was not acknowledged is sent again with the same sequence numbers. So each partition's log must be
+exactly the records 0 to N, each once, each at the offset of its number, and every acknowledged one
+among them: nothing lost, nothing twice, offsets contiguous.
+
+The reader is this script's own protocol code; it shares nothing with the broker. What a kill
+leaves on disk, and what the clean stop at the end does, `highwater log verify` must find undamaged.
+"""
+
+import contextlib
+import random
+import select
+import sys
+import time
+
+from kit import binary, kafka, machine
+from kit.checks import parser
+from kit.commands import verify_undamaged
+from kit.highwater import Highwater
+from kit.protocol import Api
+from kit.records import batches, record_batch
+
+IN_FLIGHT_MAX = 5
+TOPIC = "chaos"
+# Notes on files that only save time. A kill may leave one half written or unwritten, and the clean
+# stop that follows need not make it.
+OF_SIDECARS = {"unfinished-file", "index-missing", "index-stale"}
+
+
+def is_left_by_kills(note):
+    """A kill may also tear a write. Recovery truncates it and keeps a copy in quarantine."""
+    is_torn_write = note["kind"] == "quarantined" and "-truncated-" in note["file"]
+    return is_torn_write or note["kind"] in OF_SIDECARS
+
+
+class Partition:
+    """What one partition's producer has sent and knows."""
+
+    def __init__(self, index):
+        self.index = index
+        self.next_sequence = 0
+        self.acknowledged = 0
+        self.unacknowledged = []  # (base sequence, values), oldest first
+        self.verified = 0
+
+
+def record_value(seed, partition, sequence):
+    """The one value that record `sequence` of a partition has."""
+    pseudo = random.Random(seed * 1_000_003 + partition * 10_007 + sequence)
+    head = f"{partition}:{sequence}:".encode()
+    return head + pseudo.randbytes(pseudo.choice((20, 90, 90, 400)))
+
+
+class Load:
+    """Pipelined idempotent produce over one connection to all partitions."""
+
+    def __init__(self, args, rng, partitions, producer):
+        self.args, self.rng, self.partitions = args, rng, partitions
+        self.producer_id, self.epoch = producer
+        self.acknowledged_now = 0
+
+    def _send(self, connection, pending, partition, base, values):
+        batch = record_batch(values, self.producer_id, self.epoch, base)
+        body = kafka.produce_body(TOPIC, partition.index, batch)
+        correlation = connection.send(Api.PRODUCE, kafka.PRODUCE_VERSION, body)
+        pending.append((correlation, partition, base, values))
+
+    def _fill(self, connection, pending):
+        for partition in self.partitions:
+            while len(partition.unacknowledged) < IN_FLIGHT_MAX:
+                base, count = partition.next_sequence, self.rng.randint(1, self.args.records_max)
+                values = [
+                    record_value(self.args.seed, partition.index, base + at)
+                    for at in range(count)
+                ]
+                partition.next_sequence += count
+                partition.unacknowledged.append((base, values))
+                self._send(connection, pending, partition, base, values)
+
+    def _settle(self, pending, correlation, answer):
+        expected, partition, base, values = pending.pop(0)
+        assert correlation == expected, "answers out of order"
+        index, error, offset = kafka.parse_produce(answer)
+        assert index == partition.index
+        assert error == 0, f"partition {index}: produce of sequence {base} got error {error}"
+        assert offset == base, f"partition {index}: sequence {base} acknowledged at offset {offset}"
+        assert partition.unacknowledged[0][0] == base
+        partition.unacknowledged.pop(0)
+        partition.acknowledged = base + len(values)
+        self.acknowledged_now += len(values)
+
+    def run(self, broker, seconds):
+        """Produces for `seconds`, then kills the broker in the middle of it."""
+        connection = broker.connect()
+        pending = []
+        for partition in self.partitions:
+            for base, values in partition.unacknowledged:
+                self._send(connection, pending, partition, base, values)
+        self.acknowledged_now = 0
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            self._fill(connection, pending)
+            ready, _, _ = select.select([connection.socket], [], [], 0.005)
+            if ready:
+                connection.receive_some()
+                for correlation, answer in connection.take_frames():
+                    self._settle(pending, correlation, answer)
+        broker.kill()
+        # What was answered before the kill counts as acknowledged.
+        with contextlib.suppress(OSError):
+            while pending:
+                for correlation, answer in connection.receive():
+                    self._settle(pending, correlation, answer)
+        connection.close()
+
+
+def verify(args, broker, partitions, from_start):
+    """Reads every partition and compares it with what was sent."""
+    connection = broker.connect()
+    total = 0
+    for partition in partitions:
+        offset = 0 if from_start else partition.verified
+        while True:
+            error, high_watermark, _, data = kafka.fetch(connection, TOPIC, partition.index, offset)
+            assert error == 0, f"partition {partition.index}: fetch at {offset} got error {error}"
+            for base, values in batches(data):
+                for at, value in enumerate(values):
+                    if base + at < offset:
+                        continue
+                    wanted = record_value(args.seed, partition.index, base + at)
+                    assert base + at == offset, f"hole before offset {base + at}, wanted {offset}"
+                    where = f"partition {partition.index}, offset {offset}"
+                    assert value == wanted, f"{where}: wrong record"
+                    offset += 1
+                    total += 1
+            if offset >= high_watermark:
+                break
+        assert offset >= partition.acknowledged, (
+            f"partition {partition.index}: {partition.acknowledged} records acknowledged, "
+            f"{offset} are there"
+        )
+        assert offset <= partition.next_sequence, "more records than were ever sent"
+        partition.verified = offset
+    connection.close()
+    return total
+
+
+def parsed():
+    words = parser(__doc__)
+    binary.add_option(words)
+    words.add_argument("--cycles", type=int, default=20, help="kills (default 20)")
+    words.add_argument("--cores", type=int, default=2)
+    words.add_argument("--partitions", type=int, default=4)
+    words.add_argument("--seed", type=int, default=int(time.time()))
+    words.add_argument("--load-ms-max", type=int, default=300, help="longest load before a kill")
+    words.add_argument("--records-max", type=int, default=12, help="of a batch (default 12)")
+    words.add_argument("--set", action="append", default=[], help="broker setting KEY=VALUE")
+    words.add_argument("--keep", action="store_true", help="keep the data directory")
+    return words.parse_args()
+
+
+def kill_again_and_again(args, data_dir, broker):
+    """All cycles; how many records there are in the end."""
+    rng = random.Random(args.seed)
+    partitions = [Partition(index) for index in range(args.partitions)]
+    with broker.connect() as connection:
+        kafka.create_topic(connection, TOPIC, args.partitions)
+        load = Load(args, rng, partitions, kafka.init_producer_id(connection))
+    started, replays = time.monotonic(), 0
+    for cycle in range(1, args.cycles + 1):
+        load.run(broker, rng.uniform(0.01, args.load_ms_max / 1000))
+        if cycle % 5 == 0 or cycle == args.cycles:
+            verify_undamaged(args.binary, data_dir)
+        broker.start_again()
+        verify(args, broker, partitions, from_start=False)
+        replays += any("replayed the journal" in line for line in broker.log)
+        if cycle % 10 == 0 or cycle == args.cycles:
+            acknowledged = sum(partition.acknowledged for partition in partitions)
+            seconds = time.monotonic() - started
+            print(f"  cycle {cycle}: {acknowledged} acknowledged, {replays} starts replayed a "
+                  f"journal, {seconds:.0f} s", flush=True)
+    return verify(args, broker, partitions, from_start=True)
+
+
+def main():
+    args = parsed()
+    print(f"kill9: {args.cycles} cycles, seed {args.seed}", flush=True)
+    with machine.directory("kill9", keep=args.keep, keep_failed=True) as data_dir:
+        broker = Highwater(args.binary, data_dir, cores=args.cores, sets=args.set)
+        try:
+            total = kill_again_and_again(args, data_dir, broker)
+            broker.stop()
+            left = verify_undamaged(args.binary, data_dir)
+            notes = [one for one in left.notes if not is_left_by_kills(one)]
+            fine = not notes and left.summary["records"] >= total
+            assert fine, f"log verify: {notes or left.summary}"
+        except BaseException:
+            print(f"kill9: FAILED with seed {args.seed}; data kept in {data_dir}", file=sys.stderr)
+            print(broker.output.tail(30), file=sys.stderr)
+            broker.kill()
+            raise
+    print(f"kill9: {args.cycles} kills, {total} records, none lost, none twice, none out of place")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,1 @@
+"""Checks that start no broker: lints, Rust tests, simulations and fuzzing."""

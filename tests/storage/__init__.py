@@ -1,0 +1,1 @@
+"""The files of a node: their format, the journal, compaction and retention."""

@@ -1,0 +1,131 @@
+"""Kills a broker whose journal has acknowledged records, damages that, and starts it again.
+
+Every record has to be served as it was sent, or be answered with KAFKA_STORAGE_ERROR; none of its
+offsets is given out again, and `log verify` tells the same beforehand. Where HIGHWATER_OLD names
+the binary of a version without a journal, the ways from it and back to it are tried as well.
+"""
+
+import os
+import random
+import shutil
+import time
+
+import pytest
+
+from kit import commands, kafka, operations
+from kit.checks import running
+from kit.highwater import Highwater, refused_start
+from kit.protocol import Error
+from kit.records import batches, record_batch
+from kit.waiting import until
+
+pytestmark = pytest.mark.middle
+
+TOPIC, PARTITIONS = "sensors", 24
+BLOCK = 4096
+UNSETTLED_BYTES = 100_000
+SETS = ["journal_bytes=2097152", "journal_settle_ms=600000"]
+# Nothing tells when the ledger has its marks: it has `ledger_lag_ms` for that.
+QUIET_S = 0.5
+
+
+def value(partition, offset):
+    return f"{partition}:{offset}:".encode() * 20
+
+
+def produce_to_all(connection, offset):
+    sent = {partition: record_batch([value(partition, offset)]) for partition in range(PARTITIONS)}
+    errors = kafka.produce_errors(connection, TOPIC, sent)
+    assert not any(errors.values()), f"errors {errors}"
+
+
+def begin(broker):
+    with broker.connect() as connection:
+        kafka.create_topic(connection, TOPIC, PARTITIONS)
+        produce_to_all(connection, 0)
+
+
+def kill_with_journal(args, data_dir):
+    """Of a directory that was begun; how many records each partition has then."""
+    with Highwater(args.binary, data_dir, sets=SETS) as broker, broker.connect() as connection:
+        end = 1
+
+        def has_enough():
+            nonlocal end
+            produce_to_all(connection, end)
+            end += 1
+            values, _ = operations.samples(operations.get(broker, "/metrics"))
+            return operations.total(values, "highwater_journal_unsettled_bytes") > UNSETTLED_BYTES
+
+        until(has_enough, "the journals have records", interval_s=0)
+        time.sleep(QUIET_S)
+        broker.kill()
+    return end
+
+
+def count_refused(broker, end):
+    """Asks for every record."""
+    refused = 0
+    with broker.connect() as connection:
+        for partition in range(PARTITIONS):
+            told = kafka.list_offset(connection, TOPIC, partition, kafka.LATEST)
+            assert told == end, f"partition {partition} ends at {told}, not {end}"
+            for offset in range(end):
+                error, _, _, data = kafka.fetch(connection, TOPIC, partition, offset)
+                if error == Error.KAFKA_STORAGE_ERROR:
+                    refused += 1
+                else:
+                    first = next(iter(batches(data)), None)
+                    assert first == (offset, [value(partition, offset)]), f"{error}, {first}"
+    return refused
+
+
+def change_block(path, rng, change):
+    data = bytearray(path.read_bytes())
+    at = rng.choice([at for at in range(0, len(data), BLOCK) if data[at]])
+    data[at : at + BLOCK] = change(data[at : at + BLOCK])
+    path.write_bytes(data)
+
+
+def flip(block, rng):
+    block[rng.randrange(BLOCK)] ^= 1 << rng.randrange(8)
+    return block
+
+
+DAMAGES = {
+    "a flipped bit": lambda path, rng: change_block(path, rng, lambda block: flip(block, rng)),
+    "a block of zeros": lambda path, rng: change_block(path, rng, lambda _: bytes(BLOCK)),
+    "a block of noise": lambda path, rng: change_block(path, rng, lambda _: rng.randbytes(BLOCK)),
+    "a file cut short": lambda path, rng: os.truncate(path, rng.randrange(3 * BLOCK)),
+    "a file that is gone": lambda path, _: path.unlink(),
+}
+
+
+def test_damage_is_a_hole_and_another_number_of_cores_is_none(args, directory):
+    base, rng = directory / "base", random.Random(args.seed)
+    with running(args, base) as broker:
+        begin(broker)
+    end = kill_with_journal(args, base)
+    for name, damage in {"nothing": None, **DAMAGES}.items():
+        data_dir = shutil.copytree(base, directory / name)
+        if damage:
+            damage(max(data_dir.glob("journal/*")), rng)
+        told = commands.log_verify(args.binary, data_dir).told
+        lost = sum(hole["to"] - hole["from"] for one in told for hole in one.get("holes", []))
+        with running(args, data_dir, cores=1) as broker:
+            refused = count_refused(broker, end)
+        print(f"    {name}: {refused} of {end * PARTITIONS} records are refused")
+        assert refused == lost, f"log verify has missed {lost}"
+        assert damage or not refused
+
+
+def a_version_without_journal_opens_what_was_stopped_cleanly(args, data_dir):
+    old = os.environ["HIGHWATER_OLD"]
+    with Highwater(old, data_dir) as broker:
+        begin(broker)
+        broker.kill()
+    end = kill_with_journal(args, data_dir)
+    print("   ", refused_start(old, data_dir, "format version 2"))
+    for binary in (args.binary, old, args.binary):
+        with Highwater(binary, data_dir) as broker:
+            assert count_refused(broker, end) == 0

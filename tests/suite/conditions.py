@@ -1,0 +1,98 @@
+"""Acts on the markers `needs`, `alone` and `computing`."""
+
+import contextlib
+import fcntl
+import subprocess
+import sys
+from collections.abc import Generator
+from pathlib import Path
+
+import pytest
+
+from suite import needs
+from suite.selection import plain_id
+
+# The exit code by which a test in a process of its own says that it has been skipped.
+SKIPPED = 77
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--no-install", action="store_true")
+    parser.addoption("--wrapped", action="store_true", help="this is the own process of one test")
+
+
+def needs_of(item: pytest.Item) -> list[needs.Need]:
+    found = [need for marker in item.iter_markers("needs") for need in marker.args]
+    if "args" in getattr(item, "fixturenames", ()) and not item.config.option.binary:
+        found.append(needs.DIST_BUILD if item.config.option.full else needs.QUICK_BUILD)
+    return list(dict.fromkeys(found))
+
+
+def obstacle(item: pytest.Item) -> str | None:
+    """Why this machine cannot run a test."""
+    may_install = not item.config.option.no_install
+    return next(filter(None, (need.obstacle(may_install) for need in needs_of(item))), None)
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    # Each of these tests can use all processors, so one worker takes them in turn.
+    if item.get_closest_marker("computing"):
+        item.add_marker(pytest.mark.xdist_group("computing"))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.config.option.wrapped:
+        return
+    if why := obstacle(item):
+        pytest.skip(why)
+
+    wanted = needs_of(item)
+    wrapper = [word for need in needs.WRAPPERS if need in wanted for word in need.wrapper()]
+    if wrapper:
+        # The other process sets up the fixtures.
+        item.setup = lambda: None  # type: ignore[method-assign]
+        item.runtest = lambda: run_wrapped(item, wrapper)  # type: ignore[method-assign]
+
+
+def run_wrapped(item: pytest.Item, wrapper: list[str]) -> None:
+    """Runs a test in a pytest of its own, because no process can undo what a wrapper does."""
+    options = item.config.option
+    words = ["--wrapped", "--quiet", "-p", "no:cacheprovider", f"--seed={options.seed}"]
+    words += [f"--capture={options.capture}", *["--full"] * options.full]
+    words += [f"--binary={options.binary}"] if options.binary else []
+    words += [] if options.timeout is None else [f"--timeout={options.timeout}"]
+
+    # The other process keeps the time limit, and then has to stop the test's servers.
+    item.config.hook.pytest_timeout_cancel_timer(item=item)
+    command = [*wrapper, sys.executable, "-B", "-m", "pytest", *words, plain_id(item.nodeid)]
+    code = subprocess.call(command, cwd=item.config.rootpath, stdin=subprocess.DEVNULL)
+    if code == SKIPPED:
+        pytest.skip("the test skipped itself in its own process; -s shows why")
+    if code:
+        pytest.fail(f"the test's own process ended with exit code {code}", pytrace=False)
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """A run in which every test was skipped is no success."""
+    config = session.config
+    reporter = config.pluginmanager.get_plugin("terminalreporter")
+    if session.exitstatus or hasattr(config, "workerinput") or not reporter:
+        return
+    if "skipped" in reporter.stats and "passed" not in reporter.stats and not config.option.resume:
+        session.exitstatus = SKIPPED if config.option.wrapped else pytest.ExitCode.TESTS_FAILED
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    """Tests share a lock on this file, which a test marked `alone` holds exclusively."""
+    with contextlib.ExitStack() as stack:
+        if hasattr(item.config, "workerinput") and not item.get_closest_marker("computing"):
+            machine = stack.enter_context(open(__file__, "rb"))
+            mode = fcntl.LOCK_EX if item.get_closest_marker("alone") else fcntl.LOCK_SH
+
+            # Without this second lock, new sharers could keep a waiting test out for ever.
+            with Path(__file__).with_name("plugin.py").open("rb") as entrance:
+                fcntl.flock(entrance, fcntl.LOCK_EX)
+                fcntl.flock(machine, mode)
+        return (yield)

@@ -1,0 +1,13 @@
+"""Loads our plug-ins; pytest.ini names this module."""
+
+from pathlib import Path
+
+import pytest
+
+# Most assertions are in helper modules, which pytest would not make show their values.
+PACKAGES = [path.parent.name for path in Path(__file__).parents[1].glob("*/__init__.py")]
+pytest.register_assert_rewrite(*(name for name in PACKAGES if name != "suite"), "harness")
+
+pytest_plugins = [
+    "suite.selection", "suite.conditions", "suite.fixtures", "suite.logs", "suite.resuming",
+]

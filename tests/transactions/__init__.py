@@ -1,0 +1,1 @@
+"""Transactions: error codes, restarts, corruption and commands."""
