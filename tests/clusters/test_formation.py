@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kit import commands, machine
+from kit import addresses, commands, machine
 from kit.cluster import host_of, new_cluster_id
 from kit.highwater import Dev
 from kit.seeded import Node, SeededCluster
@@ -265,13 +265,14 @@ def test_the_printed_start_commands_work_and_an_absent_voter_is_named(
     args: Namespace, directory: Path
 ) -> None:
     cluster_id, port = new_cluster_id(args.binary), machine.free_port()
-    voters = ",".join(f"{number}@127.0.40.{number}:{port}" for number in (1, 2, 3))
+    subnet = addresses.loopback_subnet()
+    voters = ",".join(f"{number}@{subnet}{number}:{port}" for number in (1, 2, 3))
 
     def launch(number: int, data_dir: Path) -> Node:
         said = commands.output(args.binary, "cluster", "format", "--data-dir", data_dir / "a b",
                                "--node-id", number, "--cluster-id", cluster_id, "--voters", voters)
         words = [args.binary, *shlex.split(said.splitlines()[1])[1:], "--set=ops_listen="]
-        return Node([*words, "--set=idle=sleep"], f"127.0.40.{number}:9092")
+        return Node([*words, "--set=idle=sleep"], f"{subnet}{number}:9092")
 
     with SeededCluster(args.binary, directory, launch) as cluster:
         cluster.start(1, 2)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kit import commands
+from kit import addresses, commands
 from kit.cluster import NODES, SETTINGS, Cluster, Nodes, Place
 from kit.procedures import command, wait_until_whole
 from tiering.tiered_history import RECORDS, History
@@ -100,10 +100,11 @@ def check_archive(binary, directory, path):
 
 
 def test_every_stored_cluster_opens_whole_and_can_be_upgraded(args, directory):
-    if name := os.environ.get("STORE_AS"):
-        store(args.binary, Path(directory, "new"), name)
-        return
-    archives = sorted(STORED.glob("*.tar.xz"))
-    assert archives, f"{STORED} is empty"
-    for path in archives:
-        check_archive(args.binary, Path(directory, path.name), path)
+    with addresses.exclusive("stored clusters"):
+        if name := os.environ.get("STORE_AS"):
+            store(args.binary, Path(directory, "new"), name)
+            return
+        archives = sorted(STORED.glob("*.tar.xz"))
+        assert archives, f"{STORED} is empty"
+        for path in archives:
+            check_archive(args.binary, Path(directory, path.name), path)

@@ -14,12 +14,13 @@ import threading
 import pytest
 
 from kit import commands, machine, operations
-from kit.checks import require_root, running
+from kit.checks import running
 from kit.highwater import refused_start
 from kit.kafka import create_topic, create_topic_error, fetch, produce, produce_body
 from kit.protocol import Api, Error
 from kit.records import record_batch, with_right_crc
 from kit.waiting import until
+from suite import needs
 
 pytestmark = pytest.mark.middle
 
@@ -129,7 +130,6 @@ def produce_until_refused(args, broker, name):
 @contextlib.contextmanager
 def small_disk():
     """A directory on a file system of 256 MB of its own."""
-    require_root("to mount a small file system")
     with machine.directory("full") as around:
         image, mount = around / "image", around / "mount"
         mount.mkdir()
@@ -157,6 +157,7 @@ def fill(connection, topic, batch):
     raise AssertionError("the disk does not fill up")
 
 
+@pytest.mark.needs(needs.ROOT_ALREADY)
 def test_a_full_disk_refuses_producers_serves_readers_and_recovers(args):
     with (
         small_disk() as mount,

@@ -20,12 +20,13 @@ from pathlib import Path
 import pytest
 
 from kit import commands, machine, operations
-from kit.checks import require_root, running
+from kit.checks import running
 from kit.highwater import ENVIRONMENT, Highwater, refused_start
 from kit.kafka import create_topic, produce
 from kit.records import record_batch
 from kit.refused_calls import refuse_io_uring
 from kit.server import Server
+from suite import needs
 
 pytestmark = pytest.mark.middle
 
@@ -85,7 +86,6 @@ def test_a_log_on_a_full_disk_ends_nothing(args, data_dir):
 @contextlib.contextmanager
 def small_memory():
     """A directory on a tmpfs of 64 KiB."""
-    require_root("to mount a small tmpfs")
     with machine.directory("log") as mount:
         machine.run("mount", "-t", "tmpfs", "-o", "size=64k", "none", mount)
         try:
@@ -100,6 +100,7 @@ def fill_up(file):
             pass
 
 
+@pytest.mark.needs(needs.ROOT_ALREADY)
 def test_lost_lines_are_told_when_the_log_can_be_written_again(args, data_dir):
     with small_memory() as mount:
         path, ballast = mount / "log", mount / "ballast"

@@ -1,1 +1,1 @@
-"""The checks of `security`, by subject."""
+"""TLS, logins, Kerberos, tokens, ACLs and quotas."""

@@ -14,6 +14,8 @@ from suite.selection import plain_id
 
 # The exit code by which a test in a process of its own says that it has been skipped.
 SKIPPED = 77
+# The time limit of a test that gets only the time which the others leave idle.
+COMPUTING_S = 2 * 3600
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -38,6 +40,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     # Each of these tests can use all processors, so one worker takes them in turn.
     if item.get_closest_marker("computing"):
         item.add_marker(pytest.mark.xdist_group("computing"))
+        item.add_marker(pytest.mark.timeout(COMPUTING_S))
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -17,6 +17,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--seed", type=int, default=int(time.time()))
 
 
+def pytest_configure() -> None:
+    # Many distributions allow 1,024, and some tests hold thousands of connections.
+    machine.raise_open_files(8192)
+
+
 @pytest.fixture(scope="session")
 def args(pytestconfig: pytest.Config) -> Namespace:
     """`binary` is the broker under test, `seed` that of random choices, and `full` is --full."""

@@ -5,6 +5,8 @@ from collections.abc import Generator
 
 import pytest
 
+from suite.needs import ROOT_USER
+
 TIERS = ("default", "middle", "full")
 
 
@@ -38,6 +40,8 @@ def tier_of(item: pytest.Item) -> str:
     tiers = [marker.name for marker in markers if marker.name in TIERS]
     if not tiers:
         raise pytest.UsageError(f"{item.nodeid} is in no tier; mark it with one of {TIERS}")
+    if tiers[-1] != "full" and any(ROOT_USER in need.args for need in item.iter_markers("needs")):
+        raise pytest.UsageError(f"{item.nodeid} needs root; mark it full, or use ROOT_ALREADY")
     return tiers[-1]
 
 

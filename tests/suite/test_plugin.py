@@ -1,0 +1,103 @@
+"""Our plug-ins, in a pytest of their own on small made-up tests."""
+
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from kit import addresses
+from kit.binary import ROOT
+
+pytestmark = pytest.mark.middle
+
+TESTS = """
+import os, pytest
+from kit.server import Server
+from suite import needs
+
+pytestmark = pytest.mark.default
+
+def test_fails():
+    with Server(["sh", "-c", "echo ready to fail; exec sleep 60"]):
+        assert 2 + 2 == 5
+
+def test_passes(): pass
+
+@pytest.mark.needs(needs.Package("no-such-program", "its-package"))
+def test_lacks_a_package(): pass
+
+@pytest.mark.middle
+@pytest.mark.needs(needs.EPOLL)
+@pytest.mark.parametrize("flag", [1, pytest.param(0, marks=pytest.mark.full)])
+def test_wrapped(flag):
+    assert bool(needs.RING.obstacle(False)) == flag
+"""
+
+
+@pytest.fixture
+def suite(directory):
+    shutil.copy(ROOT / "pytest.ini", directory)
+    shutil.copy(ROOT / ".gitignore", directory)
+    (directory / "tests").mkdir()
+    (directory / "tests/test_it.py").write_text(TESTS)
+    subprocess.run(["git", "init", "-q", directory], check=True)
+    os.environ.update(PYTHONPATH=str(ROOT / "tests"), CARGO_TARGET_DIR=str(directory / "target"))
+
+    def run(*words, code):
+        done = subprocess.run([sys.executable, "-m", "pytest", "--no-install", *words],
+                              cwd=directory, capture_output=True, text=True, check=False)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    return run
+
+
+def test_a_failure_fails_the_run_and_keeps_its_seed_and_logs(suite, directory):
+    said = suite("--seed=4", code=1)
+    assert "1 failed, 1 passed, 1 skipped" in said
+    assert "--seed 4" in said
+    (log,) = directory.glob("target/test-logs/*/*")
+    assert log.read_text() == "ready to fail\n"
+
+
+def test_a_run_that_skips_everything_says_why_and_does_not_pass(suite):
+    assert "apt-get install its-package" in suite("--only=lacks-a-package", code=1)
+
+
+def test_a_wrapped_test_passes_and_fails_in_its_own_process(suite):
+    assert " 1 passed in" in suite("--middle", code=0)
+    suite("--only=wrapped-0", code=1)
+
+
+def test_wrong_options_are_rejected_with_the_remedy(suite):
+    assert "no test with 'nothing'; --list" in suite("--only=passes,nothing", code=4)
+    assert "there is no /no/such; `" in suite("--binary=/no/such", code=4)
+
+
+@pytest.mark.parametrize(("markers", "complaint"), [
+    ("[]", "is in no tier"),
+    ("[pytest.mark.middle, pytest.mark.needs(needs.ROOT_USER)]", "needs root"),
+], ids=["none", "root"])
+def test_a_test_without_a_fitting_tier_is_rejected(suite, directory, markers, complaint):
+    (directory / "tests/test_it.py").write_text(TESTS.replace("pytest.mark.default", markers))
+    assert complaint in suite(code=4)
+
+
+def test_only_a_pass_with_the_same_source_is_resumed(suite, directory):
+    suite(code=1)
+    assert "1 failed, 2 skipped" in suite("--resume", code=1)
+
+    (directory / "new").touch()
+    assert "1 failed, 1 passed" in suite("--resume", code=1)
+
+
+def test_no_other_process_gets_a_leased_number():
+    kind = f"thing of {os.getpid()}"
+    ours = addresses.number(kind, range(2))
+    code = f"from kit import addresses\nwhile True: print(addresses.number({kind!r}, range(2)))"
+    other = subprocess.run([sys.executable, "-c", code], cwd=ROOT / "tests", capture_output=True,
+                           text=True, timeout=60, check=False)
+    assert other.stdout == f"{1 - ours}\n"
+    assert "is leased" in other.stderr
