@@ -17,7 +17,7 @@ from kit.highwater import Highwater
 from kit.messages import call, values
 from kit.procedures import command
 from kit.queues import Worker
-from kit.records import now_ms, record_batch
+from kit.records import crc32c, now_ms, record_batch
 from kit.transactions import Producer
 from kit.waiting import until
 from security.setup import SETTINGS, new_site, serving
@@ -104,6 +104,23 @@ def test_an_old_copy_only_reads_until_it_claims(args: Namespace, path: Path) -> 
             wait_for(former, "local_start", 802)
             wait_for_problem(copy, "another cluster")
             assert read(former) == [*LINES, *LINES, "next", "back"]
+
+
+def test_a_leader_leaves_the_head_of_a_later_epoch_alone(args: Namespace, path: Path) -> None:
+    with tiered(args, path) as broker:
+        broker.stop()
+        heads = objects(path)[0].parents[1] / "heads"
+        latest = max(it for it in heads.iterdir() if it.name.isdigit())
+
+        # The epoch follows the magic, the format, a small sequence and the owner.
+        head = bytearray(latest.read_bytes()[:-4])
+        head[3 + 1 + 1 + 16] = 100
+        latest.write_bytes(head + crc32c(head).to_bytes(4, "little"))
+        before = files(heads)
+
+        broker.start_again()
+        wait_for_problem(broker, "later epoch 100")
+        assert files(heads) == before
 
 
 def test_an_old_copy_with_other_records_needs_an_override(args: Namespace, path: Path) -> None:
