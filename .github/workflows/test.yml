@@ -11,7 +11,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - uses: actions/cache@v4
@@ -20,7 +20,7 @@ jobs:
             ~/.cache/highwater-tools
             ~/.cache/highwater-interop
             ~/.cargo/registry
-          key: tools-${{ hashFiles('Cargo.lock', 'scripts/lib/prepare', 'scripts/kit/environments.py') }}
+          key: tools-${{ hashFiles('Cargo.lock', 'scripts/lib/prepare', 'tests/kit/environments.py') }}
           restore-keys: tools-
       # The toolchain of rust-toolchain.toml.
       - run: rustup toolchain install

@@ -17,14 +17,16 @@ def existing(text):
     path = Path(text).resolve()
     if not path.is_file():
         raise argparse.ArgumentTypeError(
-            f"there is no {path}; `cargo build --release` makes one in {target_dir()}/release"
+            f"there is no {path}; `scripts/run --once` builds one in {target_dir()}/quick"
         )
     return path
 
 
 def add_option(parser):
     """--binary, absolute when it is parsed."""
+    builds = [target_dir() / profile / "highwater" for profile in ("quick", "release")]
+    latest = max(builds, key=lambda path: path.stat().st_mtime if path.exists() else 0)
     parser.add_argument(
-        "--binary", type=existing, default=str(target_dir() / "release" / "highwater"),
-        metavar="PATH", help="the highwater binary (default: the release build)",
+        "--binary", type=existing, default=str(latest), metavar="PATH",
+        help="the highwater binary (default: the later of the quick and the release build)",
     )

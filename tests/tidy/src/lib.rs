@@ -105,6 +105,10 @@ fn walk(root: &Path, relative: &Path, found: &mut Vec<String>) {
     for entry in entries.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let path = relative.join(&name);
+        // A link's target is checked where it is.
+        if entry.path().is_symlink() {
+            continue;
+        }
         if entry.path().is_dir() {
             let skipped = [
                 "target",
@@ -311,7 +315,7 @@ mod tests {
             let text = fs::read_to_string(root.join(&file)).unwrap_or_default();
             if file.ends_with("Cargo.toml") {
                 findings.extend(check_edges(&file, &text));
-            } else if file.ends_with(".rs") && !file.starts_with("scripts/tidy/") {
+            } else if file.ends_with(".rs") && !file.starts_with("tests/tidy/") {
                 findings.extend(check_source(&file, &text));
             } else if file.ends_with(".md") {
                 findings.extend(check_markdown(&file, &text));

@@ -1,5 +1,5 @@
-//! Holds the table of mutants, `scripts/mutants.tsv`, against the source: the same ids, where the
-//! table says they are, in its order, and each killer a test or a script that is there.
+//! Holds the table of mutants, `tests/source/mutants.tsv`, against the source: the same ids, where
+//! the table says they are, in its order, and each killer a test that is there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::Finding;
 
 /// The table, from the repository's root.
-pub const TABLE: &str = "scripts/mutants.tsv";
+pub const TABLE: &str = "tests/source/mutants.tsv";
 /// How a cell begins that names no killer because none can be.
 const SECOND_LINE: &str = "second line of defence";
 /// The cell of a mutant that survives: a test is missing.
@@ -115,14 +115,25 @@ fn killer_problems(root: &Path, cell: &str) -> Vec<String> {
         .collect()
 }
 
-/// Whether a killer, `package target::name` or a script with its arguments, is there.
-fn exists(root: &Path, killer: &str) -> bool {
-    let Some((first, rest)) = killer.split_once(' ') else {
-        return root.join(killer).is_file();
+/// Whether `tests/FOLDER/FILE`, or the function of `tests/FOLDER/FILE::name[parameters]`, is there.
+fn system_test_exists(root: &Path, id: &str) -> bool {
+    let Some((file, name)) = id.split_once("::") else {
+        return root.join(id).is_file();
     };
-    if first.starts_with("scripts/") {
-        return root.join(first).is_file();
+    let function = name.split('[').next().unwrap_or(name);
+    let text = fs::read_to_string(root.join(file)).unwrap_or_default();
+    text.contains(&format!("def {function}("))
+}
+
+/// Whether a killer, `package target::name` or the id of a system test, is there.
+fn exists(root: &Path, killer: &str) -> bool {
+    if killer.starts_with("tests/") {
+        return system_test_exists(root, killer);
     }
+
+    let Some((first, rest)) = killer.split_once(' ') else {
+        return false;
+    };
     let (Some(target), Some(name)) = (rest.split("::").next(), rest.rsplit("::").next()) else {
         return false;
     };
@@ -156,7 +167,7 @@ mod tests {
         let root = crate::root();
         let mut sources = BTreeMap::new();
         for file in crate::files(&root) {
-            if file.ends_with(".rs") && !file.starts_with("scripts/") {
+            if file.ends_with(".rs") && !file.starts_with("tests/tidy/") {
                 let ids = ids_in(&fs::read_to_string(root.join(&file)).unwrap_or_default());
                 if !ids.is_empty() {
                     sources.insert(file, ids);
@@ -178,18 +189,19 @@ mod tests {
         let sources = BTreeMap::from([source("a.rs", &["S01", "S02"]), source("b.rs", &["S01"])]);
         let table = |rows: &[&str]| rows.join("\n");
         let second = "S02\trule\ta.rs\tsecond line of defence: x\t-";
-        let first = "S01\trule\ta.rs; b.rs\tscripts/mutants S01; scripts/model\t-";
+        let first = "S01\trule\ta.rs; b.rs\ttests/source/test_fuzz.py::test_fuzz[records]\t-";
         let fits = table(&["# a comment", first, second]);
         assert_eq!(check(&crate::root(), &fits, &sources), []);
-        let with_spaces = table(&[first, second, "S03 rule a.rs scripts/mutants"]);
+        let with_spaces = table(&[first, second, "S03 rule a.rs nothing yet"]);
         assert_eq!(check(&crate::root(), &with_spaces, &sources).len(), 1);
         let wrong = [
-            "S01\trule\ta.rs\tscripts/mutants\t-",
-            "S01\trule\ta.rs; b.rs\tscripts/mutants; scripts/no-such-thing\t-",
+            "S01\trule\ta.rs\ttests/source/test_fuzz.py\t-",
+            "S01\trule\ta.rs; b.rs\ttests/source/test_fuzz.py; tests/no_such_file.py\t-",
+            "S01\trule\ta.rs; b.rs\ttests/source/test_fuzz.py::test_missing\t-",
             "S01\trule\ta.rs; b.rs\thighwater-tidy lib::no_such_test\t-",
             "S01\trule\ta.rs; b.rs\tnothing\t-",
             "S01\trule\ta.rs; b.rs\t\t-",
-            "S03\trule\ta.rs; b.rs\tscripts/mutants\t-",
+            "S03\trule\ta.rs; b.rs\ttests/source/test_fuzz.py\t-",
         ];
         for row in wrong {
             let found = check(&crate::root(), &table(&[row, second]), &sources);
