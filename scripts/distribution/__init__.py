@@ -2,12 +2,11 @@
 
 import platform
 import re
-from pathlib import Path
 
 from kit.binary import ROOT
 
-FILES = Path(__file__).resolve().parent / "files"
-CHART = FILES.with_name("chart")
+DEPLOY = ROOT / "deploy"
+CHART, COMPOSE, DEBIAN = DEPLOY / "chart", DEPLOY / "compose", DEPLOY / "debian"
 VERSION = re.search(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)[1]
 MACHINE = platform.machine()
 # As Debian and OCI both call it.

@@ -9,7 +9,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from distribution import ARCHITECTURE, FILES, VERSION
+from distribution import ARCHITECTURE, DEBIAN, VERSION
 from kit import machine
 from kit.packages import CACHE, digest_of, require, run, stamped
 
@@ -61,10 +61,10 @@ def pack(built, work, output):
     root, debug_root = work / "deb", work / "dbgsym"
     shutil.copytree(built.tree, root / "usr")
     place(built.tree / "share/doc/highwater/LICENSE", root / "usr/share/doc/highwater/copyright")
-    place(FILES / "highwater.service", root / "usr/lib/systemd/system/highwater.service")
-    place(FILES / "highwater.toml", root / "etc/highwater/highwater.toml")
+    place(DEBIAN / "highwater.service", root / "usr/lib/systemd/system/highwater.service")
+    place(DEBIAN / "highwater.toml", root / "etc/highwater/highwater.toml")
     for script in ("postinst", "prerm"):
-        place(FILES / script, root / "DEBIAN" / script)
+        place(DEBIAN / script, root / "DEBIAN" / script)
     (root / "DEBIAN" / "conffiles").write_text("/etc/highwater/highwater.toml\n")
     build_id = built.build_id
     place(built.debug, debug_root / f"usr/lib/debug/.build-id/{build_id[:2]}/{build_id[2:]}.debug")
@@ -105,7 +105,7 @@ def try_out(packages, suite):
     with machine.directory("debian") as directory:
         root = directory / "root"
         unpack_system(suite, root)
-        for file in (*packages, FILES / "under-systemd"):
+        for file in (*packages, DEBIAN / "under-systemd"):
             place(file, root / "trial" / file.name)
         (root / "etc/systemd/system/trial.service").write_text(TRIAL_UNIT)
         booted = subprocess.run(

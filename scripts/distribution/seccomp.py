@@ -6,11 +6,11 @@ import json
 import re
 from pathlib import Path
 
-from distribution import FILES
+from distribution import COMPOSE
 from kit.binary import ROOT
 from kit.packages import run
 
-PROFILE = json.loads((FILES / "seccomp.json").read_text())
+PROFILE = json.loads((COMPOSE / "seccomp.json").read_text())
 ALLOWED = {name for rule in PROFILE["syscalls"] for name in rule["names"]}
 # seccomp.json, but a missing call kills the process, which could otherwise ignore the error.
 # Seccomp cannot read the flags of clone3, so it has to fail; glibc then uses clone.

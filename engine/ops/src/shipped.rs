@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use crate::catalog::{ALL, Kind};
 
-const DASHBOARD: &str = include_str!("../dashboard/highwater.json");
-const ALERTS: &str = include_str!("../alerts/highwater.rules.yml");
+const DASHBOARD: &str = include_str!("../../../deploy/monitoring/dashboard/highwater.json");
+const ALERTS: &str = include_str!("../../../deploy/monitoring/alerts/highwater.rules.yml");
 const RUNBOOKS: &str = include_str!("../../../docs/runbooks.md");
 
 /// Every name of a time series that is exported.

@@ -1,1 +1,0 @@
-../../../../engine/ops/alerts/highwater.rules.yml
