@@ -1,4 +1,4 @@
-"""Data directories that earlier releases wrote open whole. Each archive in scripts/chaos/stored has
+"""Data directories that earlier releases wrote open whole. Each archive in stored/ has
 the three nodes of a cluster: two were stopped cleanly, and the first one was killed. Later ones
 also have its bucket.
 

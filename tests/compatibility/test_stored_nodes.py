@@ -1,5 +1,5 @@
 """Data directories that standalone nodes of earlier releases wrote open whole. Each archive in
-scripts/chaos/stored/standalone has two: of a node that was stopped, and of one that was killed,
+stored/standalone has two: of a node that was stopped, and of one that was killed,
 with records only in its journal where the release has one. Later ones also have their buckets.
 
 With STORE_AS=NAME the binary only writes such an archive. Do that once for each new format.

@@ -1,7 +1,7 @@
 """Runs the manual's code blocks as they stand, and checks the commands and options that it names.
 
 The hosts n1 to n4 of docs/cluster.md are loopback addresses, each with its own directories, and
-this program stands in for systemctl. scripts/chaos/secure_cluster does the same for security.md.
+this program stands in for systemctl. tests/security does the same for security.md.
 The nodes of a `TieredGuide` also have tiered topics, which each procedure must keep.
 """
 

@@ -95,7 +95,7 @@ def test_every_path_of_the_description_answers(args):
         produce(connection, "seen", record_batch())
         described = get_json(broker, "/v1/openapi.json")
         for template, methods in described["paths"].items():
-            # scripts/chaos/console has the routes that need fields.
+            # tests/console has the routes that need fields.
             if "get" not in methods or any(
                     it.get("required") and it["in"] == "query"
                     for it in methods["get"].get("parameters", [])):

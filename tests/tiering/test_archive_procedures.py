@@ -1,6 +1,6 @@
 """Repairs, backups and remedies of the manual keep the records that only the bucket has.
 
-scripts/chaos/procedures does the same for the procedures that the manual gives as code blocks.
+tests/manual does the same for the procedures that the manual gives as code blocks.
 """
 
 import contextlib

@@ -1,5 +1,5 @@
-//! Highwater's own client as `scripts/chaos/cluster` wants one: it writes down what it does and what it is
-//! told. scripts/chaos/recording/__init__.py has the arguments and the form of the history.
+//! Highwater's own client as `tests/matrix` wants one: it writes down what it does and what it is
+//! told. tests/recording/__init__.py has the arguments and the form of the history.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -37,7 +37,7 @@ enum Role {
     Member,
 }
 
-/// Records its history; scripts/chaos/cluster starts it.
+/// Records its history; tests/matrix starts it.
 #[derive(Parser)]
 struct Arguments {
     role: Role,

@@ -1,4 +1,4 @@
-//! The mapping to JSON, the limits and the cache. `scripts/interop/schemas` has real serializers.
+//! The mapping to JSON, the limits and the cache. `tests/command_line` has real serializers.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Rules that can be taken out, one at a time, to see that a test notices: `scripts/mutants.tsv`.
+//! Rules that can be taken out, one at a time, to see that a test notices: `tests/source/mutants.tsv`.
 //!
 //! Only a build made with `HIGHWATER_MUTANTS=1` has them (`build.rs`). It takes out what
 //! `HIGHWATER_MUTANT` names when it runs; in every other build [`mutant`] is the constant `false`.

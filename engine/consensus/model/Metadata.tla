@@ -14,7 +14,7 @@
 EXTENDS Integers, Sequences, FiniteSets, TLC
 
 CONSTANTS Voters, MaxTerm, MaxRecords, MaxCrashes,
-    Mutant          \* the rule that is taken out, as scripts/mutants.tsv numbers it
+    Mutant          \* the rule that is taken out, as tests/source/mutants.tsv numbers it
 
 VARIABLES
     log,            \* the term of each record; a leader appends one when it is elected

@@ -28,7 +28,7 @@ CONSTANTS
     Voters, CommitSize, \* so many replicas vote at first, and so many disks of these have what is committed
     MaxEpoch, MaxRecords, MaxRestarts, MaxLosses, MaxChanges, MaxLeaves,
     SilentLoss,         \* a loss looks like a torn write, so every restart leaves a tail in doubt
-    Mutant              \* the rule that is taken out, as scripts/mutants.tsv numbers it, or a word
+    Mutant              \* the rule that is taken out, as tests/source/mutants.tsv numbers it, or a word
 
 VARIABLES
     \* The log of each replica, and what of it is on the disk.

@@ -1,4 +1,4 @@
-//! Prints random ACLs, and a million questions with our answers, for `scripts/interop/acl-verdicts`.
+//! Prints random ACLs, and a million questions with our answers, for `tests/clients`.
 
 use std::io::{BufWriter, Write};
 

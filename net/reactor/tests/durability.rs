@@ -3,7 +3,7 @@
 //! taken from a file that has it. In buffered mode, where a sync that is left out shows.
 //!
 //! Syncs of directories and of what goes through system calls are held to what strace sees by
-//! `scripts/chaos/system_calls`.
+//! `tests/node/test_system_calls.py`.
 
 mod support;
 

@@ -1,4 +1,4 @@
-//! Handshakes in memory, for what no stock client does. `scripts/chaos/security` has the certificates of
+//! Handshakes in memory, for what no stock client does. `tests/security` has the certificates of
 //! OpenSSL.
 
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //! and errors.
 //!
 //! It needs the address of one in `HIGHWATER_TEST_BOOTSTRAP_SERVER` and is skipped without;
-//! `scripts/interop/rust-client` starts brokers and runs it. Every behaviour makes topics and
+//! `tests/clients/test_rust_client.py` starts brokers and runs it. Every behaviour makes topics and
 //! groups of its own, so they run side by side. Wherever brokers may differ, a comment has it.
 
 mod admin;

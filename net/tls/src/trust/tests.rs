@@ -1,4 +1,4 @@
-//! Revocation lists and name constraints. `scripts/chaos/security` has the files of OpenSSL.
+//! Revocation lists and name constraints. `tests/security` has the files of OpenSSL.
 
 use highwater_base::prng::Prng;
 use rcgen::{
