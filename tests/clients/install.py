@@ -1,15 +1,13 @@
 #!/usr/bin/env python3
 """Installs the clients under test, only what is missing, into one cache directory.
 
-    install.py kcat confluent kafka-python aiokafka rdkafka java franz-go sarama sarama-1.45
-               kafka-go kafkajs tools
+    install.py rdkafka java franz-go sarama sarama-1.45 kafka-go kafkajs java-tools tools
 
-Debian packages come by apt-get (as root or through sudo), Python clients into virtual environments,
-the Java program and kafka-clients by Maven, kafkajs by npm, the Go programs by a Go of the release
-that go.mod names (fetched as a module if the one here is older), the Rust program by cargo, which
-must be there. A stamp per client holds a digest of everything it was built from, so a second run
-does nothing. Versions are pinned here, in scripts/kit/environments.py, java/pom.xml, go/*.sum,
-rdkafka/Cargo.lock and kafkajs/package-lock.json.
+Debian packages come by apt-get (as root or through sudo), the Java program and kafka-clients by
+Maven, kafkajs by npm, the Go programs by a Go of the release that go.mod names (fetched as a module
+if the one here is older), the Rust program by cargo, which must be there. A stamp per client holds
+a digest of everything it was built from, so a second run does nothing. Versions are pinned in
+java/pom.xml, go/*.sum, rdkafka/Cargo.lock and kafkajs/package-lock.json.
 """
 
 import functools
@@ -21,12 +19,12 @@ import shutil
 import sys
 from pathlib import Path
 
-from kit.environments import TESTS
+# Examples and benchmarks run this file as a program.
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+
 from kit.packages import CACHE, apt_install, digest_of, run, say, stamped
 
 HERE = Path(__file__).resolve().parent
-# What Debian 12 and 13 and Ubuntu 22.04 and 24.04 ship; apt has one version per release.
-KCAT_VERSION = "1.7.1"
 # What java/pom.xml compiles for; some distributions' default is older.
 JAVA_RELEASE = 17
 # What kafkajs's program is written for; Debian 12 and Ubuntu 24.04 ship it.
@@ -44,13 +42,6 @@ GO_PROGRAMS = {
 JAVA_CLASSES = CACHE / "java" / "classes"
 JAVA_LIBRARIES = CACHE / "java" / "lib"
 NODE_MODULES = CACHE / "kafkajs" / "node_modules"
-
-
-def kcat():
-    if shutil.which("kcat") is None:
-        apt_install("kcat")
-    # kcat has no admin requests: its topics are made by confluent-kafka.
-    TESTS.install()
 
 
 def java_tools():
@@ -87,8 +78,7 @@ def java():
 def tools():
     """Kafka's command-line tools and what runs them; their jars come with Apache Kafka's own."""
     run([HERE / "apache-kafka", "fetch"])
-    project = HERE / "tools"
-    source = project / "ToolDriver.java"
+    source = HERE.parent / "kafka_tools" / "ToolDriver.java"
 
     def build():
         classes = CACHE / "tools" / "classes"
@@ -207,10 +197,6 @@ def need(tool, where):
 
 
 INSTALLERS = {
-    "kcat": kcat,
-    "confluent": TESTS.install,
-    "kafka-python": TESTS.install,
-    "aiokafka": TESTS.install,
     "rdkafka": rdkafka,
     "java": java,
     **{client: functools.partial(go, client) for client in GO_PROGRAMS},
