@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Packages a binary, and runs clusters from its image and its Debian package. Needs root.
 
 The Compose files are validated against their schema, and their containers run with runc, with the
@@ -6,7 +5,6 @@ files' commands, variables and restrictions and a new address at every start. Do
 here. The Debian package is installed on throwaway systems with systemd.
 """
 
-import atexit
 import contextlib
 import functools
 import os
@@ -14,54 +12,37 @@ import re
 import shlex
 import shutil
 import ssl
-import tempfile
 from argparse import Namespace
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import pytest
+import yaml
+
+from deployment import seccomp, secure_use, tools
+from deployment.runtime import Container, Member, Runtime, get
+from deployment.systemd_host import booted
 from kit import environments, packages
-from kit.checks import check, in_directory, run
-from kit.hosts import Hosts, enter_private_network
+from kit.hosts import Hosts
 from kit.seeded import Node, SeededCluster
 from kit.waiting import until
+from packager import COMPOSE, VERSION, archives, debian
+from packager.image import DATA_DIR, USER
+from packager.system_files import CA_BUNDLE
 
-environments.TESTS.enter()
-
-import yaml  # noqa: E402
-
-from distribution import COMPOSE, VERSION, archives, debian, image, seccomp, secure_use  # noqa: E402
-from distribution.image import DATA_DIR, USER  # noqa: E402
-from distribution.runtime import Container, Member, Runtime, get  # noqa: E402
-from distribution.system_files import CA_BUNDLE  # noqa: E402
-from distribution.systemd_host import booted  # noqa: E402
+pytestmark = pytest.mark.full
 
 # The last node has the seccomp profile of a runtime, and the others have ours.
 LAST = 3
 
 
-@dataclass
-class Packaged:
-    runtime: Runtime
-    debian_package: Path
-
-
-@functools.cache
-def packaged(binary: Path) -> Packaged:
-    work = Path(tempfile.mkdtemp(prefix="highwater-containers-"))
-    atexit.register(shutil.rmtree, work)
-    built = archives.stage(binary, "gnu", work)
-    (work / "unpacked").mkdir()
-    bundle = image.unpack(image.pack(built, work, work), work / "unpacked")
-    os.environ["DPKG_DEB_COMPRESSOR_LEVEL"] = "0"
-    return Packaged(Runtime(bundle, HOSTS), debian.pack(built, work, work)[0])
-
-
-def cluster_of(args: Namespace, directory: Path, members: list[Member]) -> SeededCluster:
+def cluster_of(
+    args: Namespace, runtime: Runtime, directory: Path, members: list[Member]
+) -> SeededCluster:
     def launch(number: int, volume: Path) -> Node:
         profile = seccomp.RUNTIME_PROFILE if number == LAST else seccomp.STRICT_PROFILE
-        return packaged(args.binary).runtime.start(members[number - 1], volume, profile)
+        return runtime.start(members[number - 1], volume, profile)
 
     return SeededCluster(args.binary, directory, launch)
 
@@ -74,26 +55,6 @@ def check_nodes(cluster: SeededCluster, probe: Callable[[Any], object]) -> None:
         assert number == LAST or node.processes() == 2, "the watchdog has ended"
 
 
-def try_out(
-    args: Namespace, directory: Path, members: list[Member], probe: Callable[[Any], object]
-) -> None:
-    with cluster_of(args, directory, members) as cluster:
-        cluster.start(1, 2, 3)
-        cluster.run("topic", "create", "t", "--partitions", 3)
-        cluster.run("produce", "t", stdin="kept\n")
-        for number, member in enumerate(members, 1):
-            cluster[number].stop()
-            HOSTS.halt(member.names[0])
-        cluster.start(1, 2, 3)
-        cluster.lose_disk(1)
-        cluster.start(1)
-        check_nodes(cluster, probe)
-        for number, member in enumerate(members, 1):
-            assert ('driver="io_uring"} 1' in get(member.names[0], "/metrics")) == (number != LAST)
-        until(lambda: not cluster.findings(), cluster.findings)
-        assert cluster.run("consume", "t", "--from-beginning", "--exit-at-end") == "kept\n"
-
-
 def instructions(text: str, beginning: str) -> list[list[str]]:
     """The remaining words of the commands in a file's comments that begin so."""
     lines = re.findall(rf"(?m)^#   {beginning} (.*)", text.replace("\\\n#", ""))
@@ -101,18 +62,17 @@ def instructions(text: str, beginning: str) -> list[list[str]]:
     return [shlex.split(line) for line in lines]
 
 
-@check
-def seccomp_allows_the_calls_in_the_code(args: Namespace) -> None:
+@pytest.mark.needs(*tools.IMAGE)
+def test_seccomp_allows_the_calls_in_the_code(args: Namespace) -> None:
     calls = seccomp.calls_of(args.binary)
     assert {"chmod", "setpriority", "pidfd_getfd", "umask"} <= calls, "the search misses calls"
     missing = calls - seccomp.ALLOWED - seccomp.UNUSED
     assert not missing, f"seccomp.json lacks {', '.join(sorted(missing))}"
 
 
-@in_directory
-def standalone_image(args: Namespace, directory: Path) -> None:
+@pytest.mark.needs(*tools.HOSTS, *tools.IMAGE)
+def test_standalone_image(runtime: Runtime, directory: Path) -> None:
     """As `docker run` starts it without arguments, with flags, and with a file."""
-    runtime = packaged(args.binary).runtime
     (directory / "node.toml").write_text("cores = 1\n")
     file = {"/etc/node.toml": directory / "node.toml"}
     for number, member in enumerate((
@@ -150,26 +110,41 @@ def service_of(directory: Path, name: str, service: Any) -> Member:
     return Member([name], service["environment"], service.get("command", []), mounts)
 
 
-@in_directory
-def compose(args: Namespace, directory: Path) -> None:
+@pytest.mark.needs(*tools.HOSTS, *tools.IMAGE, tools.COMPOSE_SCHEMA)
+def test_compose(args: Namespace, runtime: Runtime, directory: Path) -> None:
     services = compose_services("compose.yaml")
 
     def probe(node: Container) -> None:
         node.run(*services[node.name]["healthcheck"]["test"][1:])
 
-    try_out(args, directory, [service_of(directory, *it) for it in services.items()], probe)
+    members = [service_of(directory, *it) for it in services.items()]
+    with cluster_of(args, runtime, directory, members) as cluster:
+        cluster.start(1, 2, 3)
+        cluster.run("topic", "create", "t", "--partitions", 3)
+        cluster.run("produce", "t", stdin="kept\n")
+        for number, member in enumerate(members, 1):
+            cluster[number].stop()
+            runtime.hosts.halt(member.names[0])
+        cluster.start(1, 2, 3)
+        cluster.lose_disk(1)
+        cluster.start(1)
+        check_nodes(cluster, probe)
+        for number, member in enumerate(members, 1):
+            assert ('driver="io_uring"} 1' in get(member.names[0], "/metrics")) == (number != LAST)
+        until(lambda: not cluster.findings(), cluster.findings)
+        assert cluster.run("consume", "t", "--from-beginning", "--exit-at-end") == "kept\n"
 
 
-@in_directory
-def secure_compose(args: Namespace, directory: Path) -> None:
+@pytest.mark.needs(*tools.HOSTS, *tools.IMAGE, tools.COMPOSE_SCHEMA)
+def test_secure_compose(args: Namespace, runtime: Runtime, directory: Path) -> None:
     services, secure = compose_services("compose-secure.yaml"), directory / "secure"
     *members, client = (service_of(directory, *it) for it in services.items())
-    admin = functools.partial(packaged(args.binary).runtime.output, client)
+    admin = functools.partial(runtime.output, client)
     text = (COMPOSE / "compose-secure.yaml").read_text()
     packages.run(["install", *instructions(text, "install")[0]], cwd=directory)
     init, status = instructions(text, "docker compose run --rm admin")
     admin(*init)
-    with cluster_of(args, directory, members) as cluster:
+    with cluster_of(args, runtime, directory, members) as cluster:
         cluster.start(1, 2, 3)
         secure_use.use(admin, [it.names[0] for it in members], secure, "localhost")
         check_nodes(cluster, lambda _: admin(*status))
@@ -182,12 +157,15 @@ def secure_compose(args: Namespace, directory: Path) -> None:
             node.stop()
 
 
-@in_directory
-def secure_debian(args: Namespace, directory: Path) -> None:
+@pytest.mark.needs(*tools.HOSTS, *tools.DEBIAN)
+def test_secure_debian(built: archives.Build, directory: Path) -> None:
     """The steps of docs/install.md and docs/security.md, on three systems."""
-    package, names = packaged(args.binary).debian_package, ["n1", "n2", "n3"]
+    os.environ["DPKG_DEB_COMPRESSOR_LEVEL"] = "0"
+    package, _ = debian.pack(built, directory, directory)
+
+    hosts, names = Hosts(), ["n1", "n2", "n3"]
     with contextlib.ExitStack() as stack:
-        systems = [stack.enter_context(booted(it, directory / it, HOSTS, package)) for it in names]
+        systems = [stack.enter_context(booted(it, directory / it, hosts, package)) for it in names]
         for system in systems:
             system.shell("dpkg --install highwater_*.deb")
         systems[0].shell("highwater security init secure --node 1=n1 --node 2=n2 --node 3=n3")
@@ -204,14 +182,3 @@ def secure_debian(args: Namespace, directory: Path) -> None:
         for system in systems:
             assert system.shell("systemctl show highwater --value --property NRestarts") == "0\n"
             assert (system.root / "var/lib/highwater/superblock").exists()
-
-
-if __name__ == "__main__":
-    os.umask(0o022)
-    packages.require(runc="runc", umoci="umoci", objcopy="binutils", xz="xz-utils", **{
-        "dpkg-shlibdeps": "dpkg-dev", "update-ca-certificates": "ca-certificates"})
-    environments.COMPOSE.install()
-    debian.bare_system(debian.SUITE)
-    enter_private_network()
-    HOSTS = Hosts()
-    run("containers", __doc__)

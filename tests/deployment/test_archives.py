@@ -4,8 +4,8 @@ from unittest import mock
 
 import pytest
 
-from distribution import archives
 from kit import machine
+from packager import archives
 
 pytestmark = pytest.mark.middle
 

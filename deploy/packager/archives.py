@@ -9,11 +9,11 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from distribution import MACHINE, VERSION, notices
 from kit import commands, machine
 from kit.binary import ROOT, target_dir
 from kit.highwater import Highwater
 from kit.packages import require, run
+from packager import MACHINE, VERSION, notices
 
 STATIC_TARGET = f"{MACHINE}-unknown-linux-musl"
 # Where each shell looks, below `share`.

@@ -1,37 +1,38 @@
-#!/usr/bin/env python3
 """Installs the Helm chart on a Kubernetes API server, and runs its pods with runc. Needs root.
 
 docs/kubernetes.md says what stands in for the rest of Kubernetes.
 """
 
-import atexit
 import base64
 import contextlib
-import functools
 import json
 import os
 import re
-import shutil
-import tempfile
 import threading
 from argparse import Namespace
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from kit import commands, environments, kubernetes, packages
+import confluent_kafka
+import pytest
+
+from deployment import secure_use, tools
+from deployment.kubelet import DOMAIN, ZONES, Kubelet, secret
+from deployment.runtime import Runtime, get
+from kit import commands, kubernetes, packages
 from kit.binary import ROOT
-from kit.checks import check, in_directory, run
-from kit.hosts import Hosts, enter_private_network
 from kit.kubernetes import CORE, HELM, NAMESPACE, Api
 from kit.token_issuer import openssl
 from kit.waiting import until
+from packager import CHART, image
+from suite import needs
 
-environments.TESTS.enter()
-
-from distribution import CHART, archives, image, secure_use  # noqa: E402
-from distribution.kubelet import DOMAIN, ZONES, Kubelet, secret  # noqa: E402
-from distribution.runtime import Runtime, get  # noqa: E402
+# Each cluster has a control plane of its own, so one worker takes them in turn.
+pytestmark = [
+    pytest.mark.full, pytest.mark.needs(tools.KUBERNETES), pytest.mark.xdist_group("chart"),
+]
+runs_pods = pytest.mark.needs(*tools.HOSTS, *tools.IMAGE, needs.OPENSSL)
 
 SECURE = f"security.enabled=true,external.enabled=true,external.domain={DOMAIN}"
 MANAGED = (f"{SECURE},security.certManager.enabled=true,monitoring.enabled=true,"
@@ -42,15 +43,6 @@ PODS = [f"highwater-{index}" for index in range(3)]
 OUTSIDE = ",".join(f"{pod}.{DOMAIN}:9095" for pod in PODS)
 
 
-@functools.cache
-def runtime_of(binary: Path) -> Runtime:
-    work = Path(tempfile.mkdtemp(prefix="highwater-chart-"))
-    atexit.register(shutil.rmtree, work)
-    (work / "unpacked").mkdir()
-    archive = image.pack(archives.stage(binary, "gnu", work), work, work)
-    return Runtime(image.unpack(archive, work / "unpacked"), HOSTS)
-
-
 class Release:
     def __init__(self, binary: Path, kubelet: Kubelet) -> None:
         self.binary, self.kubelet, self.api = binary, kubelet, kubelet.api
@@ -58,7 +50,6 @@ class Release:
         self.secure = kubelet.directory / "secure"
 
     def apply(self, values: str, code: int = 0) -> str:
-        print(f"    {values}", flush=True)
         return self.api.helm("upgrade", "--install", "highwater", self.chart, "--reuse-values",
                              f"--set={QUICK},{values}", "--timeout=3m", code=code)
 
@@ -93,10 +84,10 @@ class Release:
         secure_use.use(self.admin, PODS, self.secure, "localhost", secure_use.PORTS | {9095})
 
 
-@contextlib.contextmanager
-def release(args: Namespace, directory: Path) -> Iterator[Release]:
+@pytest.fixture(name="it")
+def release(args: Namespace, runtime: Runtime, directory: Path) -> Iterator[Release]:
     with (kubernetes.control_plane(directory) as api,
-          Kubelet(api, runtime_of(args.binary), directory) as kubelet):
+          Kubelet(api, runtime, directory) as kubelet):
         yield Release(args.binary, kubelet)
         nodes = (it for it in kubelet.started if re.fullmatch(r"highwater-\d", it.name))
         assert not any(it.process.poll() for it in nodes), "a node has failed"
@@ -107,7 +98,7 @@ def producing(it: Release) -> Iterator[None]:
     """librdkafka sends from outside. No send may fail, and each record is stored once."""
     it.admin("topic", "create", "load", "--partitions=8")
     lines = (it.secure / "admin.kcat.conf").read_text().split()
-    producer = environments.TESTS.load("confluent_kafka").Producer({
+    producer = confluent_kafka.Producer({
         **dict(line.split("=", 1) for line in lines), "bootstrap.servers": OUTSIDE,
         "enable.idempotence": True, "log_level": 0})
     errors: list[Any] = []
@@ -139,8 +130,7 @@ def producing(it: Release) -> Iterator[None]:
     print(f"    {len(seconds)} sends, none failed; the slowest took {max(seconds):.1f} s")
 
 
-@check
-def wrong_values_are_rejected(_: Namespace) -> None:
+def test_wrong_values_are_rejected() -> None:
     for values in ("replicas=1", "racks.fromZones=true", SECURE, MANAGED):
         packages.run([HELM, "lint", "--strict", CHART, "--set", values])
     for values, words in {
@@ -154,37 +144,36 @@ def wrong_values_are_rejected(_: Namespace) -> None:
     assert "--set=journal_bytes=67108864" in rendered
 
 
-@in_directory
-def a_secure_cluster_grows_shrinks_and_rolls(args: Namespace, directory: Path) -> None:
-    with release(args, directory) as it:
-        it.follow_manual("security init")
-        it.apply(f"{SECURE},racks.fromZones=true")
-        it.use()
-        with producing(it):
-            it.follow_manual("security node")
-            it.apply("replicas=4")
-            it.settle(4)
-            it.admin("cluster", "balancer", "--wait")
-            assert it.racks() == dict(enumerate(ZONES, 1)) and len(it.kubelet.started) == 4
-            assert "load" in it.admin("cluster", "drain", 4, "--dry-run")
-            it.admin("topic", "create", "wide", "--replication-factor=4")
-            assert "highwater-drain" in it.apply("replicas=3", code=1)
-            it.settle(4)
-            it.admin("topic", "delete", "wide", "--yes")
-            it.apply("replicas=3")
-            assert list(it.racks()) == [1, 2, 3]
-            it.apply(f"config.num_partitions=7,{STRICT}")
-            it.settle(3)
-            assert [pod.name for pod in it.kubelet.started[-3:]] == PODS[::-1]
-            assert "7" in it.admin("topic", "create", "seven")
-            assert "delete it first" in it.apply("replicas=4", code=1)
-            it.api("DELETE", f"{CORE}/persistentvolumeclaims/data-highwater-3")
-            until(lambda: len(it.api.named(f"{CORE}/persistentvolumeclaims")) == 3, "it is gone")
-            it.apply("replicas=4")
-            it.settle(4)
-            it.api.helm("rollback", "highwater", "--timeout=3m")
-            secure_use.wait_until_healthy(it.admin)
-        assert "cannot change" in it.apply("security.enabled=false,external.enabled=false", code=1)
+@runs_pods
+def test_a_secure_cluster_grows_shrinks_and_rolls(it: Release) -> None:
+    it.follow_manual("security init")
+    it.apply(f"{SECURE},racks.fromZones=true")
+    it.use()
+    with producing(it):
+        it.follow_manual("security node")
+        it.apply("replicas=4")
+        it.settle(4)
+        it.admin("cluster", "balancer", "--wait")
+        assert it.racks() == dict(enumerate(ZONES, 1)) and len(it.kubelet.started) == 4
+        assert "load" in it.admin("cluster", "drain", 4, "--dry-run")
+        it.admin("topic", "create", "wide", "--replication-factor=4")
+        assert "highwater-drain" in it.apply("replicas=3", code=1)
+        it.settle(4)
+        it.admin("topic", "delete", "wide", "--yes")
+        it.apply("replicas=3")
+        assert list(it.racks()) == [1, 2, 3]
+        it.apply(f"config.num_partitions=7,{STRICT}")
+        it.settle(3)
+        assert [pod.name for pod in it.kubelet.started[-3:]] == PODS[::-1]
+        assert "7" in it.admin("topic", "create", "seven")
+        assert "delete it first" in it.apply("replicas=4", code=1)
+        it.api("DELETE", f"{CORE}/persistentvolumeclaims/data-highwater-3")
+        until(lambda: len(it.api.named(f"{CORE}/persistentvolumeclaims")) == 3, "it is gone")
+        it.apply("replicas=4")
+        it.settle(4)
+        it.api.helm("rollback", "highwater", "--timeout=3m")
+        secure_use.wait_until_healthy(it.admin)
+    assert "cannot change" in it.apply("security.enabled=false,external.enabled=false", code=1)
 
 
 def issue_certificates(api: Api, directory: Path) -> None:
@@ -211,65 +200,52 @@ def issue_certificates(api: Api, directory: Path) -> None:
             stringData={name: path.read_text() for name, path in files.items()})
 
 
-@in_directory
-def certificates_and_monitoring_come_from_operators(args: Namespace, directory: Path) -> None:
-    with release(args, directory) as it:
-        for kind in ("Issuer", "Certificate"):
-            it.api.define("cert-manager.io", kind)
-        for kind in ("ServiceMonitor", "PrometheusRule"):
-            it.api.define("monitoring.coreos.com", kind)
-        group = f"apis/monitoring.coreos.com/v1/namespaces/{NAMESPACE}"
-        it.apply(MANAGED)
-        issue_certificates(it.api, directory)
-        (endpoint,) = it.api("GET", f"{group}/servicemonitors/highwater")["spec"]["endpoints"]
-        trusted, authority = endpoint["tlsConfig"]["ca"]["secret"], it.secure / "ca.pem"
-        password = secret(it.api, "highwater-admin")["sasl.password"]
-        it.secure.mkdir()
-        authority.write_text(secret(it.api, trusted["name"])[trusted["key"]])
-        (it.secure / "admin.kcat.conf").write_text(
-            f"bootstrap.servers={OUTSIDE}\nsecurity.protocol=SASL_SSL\nsasl.username=admin\n"
-            f"sasl.mechanism=SCRAM-SHA-256\nsasl.password={password}\nssl.ca.location={authority}")
-        it.use()
-        scraper = secure_use.Browser(PODS[2], endpoint["tlsConfig"]["serverName"], authority)
-        login = base64.b64encode(f"admin:{password}".encode()).decode()
-        scraper.headers["Authorization"] = f"Basic {login}"
-        assert "highwater_records_in_total" in scraper.get("/metrics")
-        assert it.api("GET", f"{group}/prometheusrules/highwater")["spec"]["groups"][0]["rules"]
-        dashboard = it.api("GET", f"{CORE}/configmaps/highwater-dashboard")["data"]
-        assert json.loads(dashboard["highwater.json"])["panels"]
-        it.apply("monitoring.interval=30s")
-        assert secret(it.api, "highwater-admin")["sasl.password"] == password
-        it.api.helm("rollback", "highwater", "--timeout=3m")
+@runs_pods
+def test_certificates_and_monitoring_come_from_operators(it: Release, directory: Path) -> None:
+    for kind in ("Issuer", "Certificate"):
+        it.api.define("cert-manager.io", kind)
+    for kind in ("ServiceMonitor", "PrometheusRule"):
+        it.api.define("monitoring.coreos.com", kind)
+    group = f"apis/monitoring.coreos.com/v1/namespaces/{NAMESPACE}"
+    it.apply(MANAGED)
+    issue_certificates(it.api, directory)
+    (endpoint,) = it.api("GET", f"{group}/servicemonitors/highwater")["spec"]["endpoints"]
+    trusted, authority = endpoint["tlsConfig"]["ca"]["secret"], it.secure / "ca.pem"
+    password = secret(it.api, "highwater-admin")["sasl.password"]
+    it.secure.mkdir()
+    authority.write_text(secret(it.api, trusted["name"])[trusted["key"]])
+    (it.secure / "admin.kcat.conf").write_text(
+        f"bootstrap.servers={OUTSIDE}\nsecurity.protocol=SASL_SSL\nsasl.username=admin\n"
+        f"sasl.mechanism=SCRAM-SHA-256\nsasl.password={password}\nssl.ca.location={authority}")
+    it.use()
+    scraper = secure_use.Browser(PODS[2], endpoint["tlsConfig"]["serverName"], authority)
+    login = base64.b64encode(f"admin:{password}".encode()).decode()
+    scraper.headers["Authorization"] = f"Basic {login}"
+    assert "highwater_records_in_total" in scraper.get("/metrics")
+    assert it.api("GET", f"{group}/prometheusrules/highwater")["spec"]["groups"][0]["rules"]
+    dashboard = it.api("GET", f"{CORE}/configmaps/highwater-dashboard")["data"]
+    assert json.loads(dashboard["highwater.json"])["panels"]
+    it.apply("monitoring.interval=30s")
+    assert secret(it.api, "highwater-admin")["sasl.password"] == password
+    it.api.helm("rollback", "highwater", "--timeout=3m")
 
 
-@in_directory
-def an_open_cluster_survives_a_reinstall_and_a_new_volume(args: Namespace, directory: Path) -> None:
-    with release(args, directory) as it:
-        for replicas in (1, 3):
-            for is_first in (True, False):
-                it.apply(f"replicas={replicas}")
-                it.settle(replicas)
-                if is_first:
-                    it.admin("topic", "create", "t")
-                    it.admin("produce", "t", "--message=kept")
-                assert it.admin("consume", "t", "--offset=:end") == "kept\n"
-                assert "<title>Highwater" in get(PODS[0], "/")
-                it.api.helm("uninstall", "highwater")
-                until(lambda: not it.api.named(f"{CORE}/pods"), "the pods have ended", 90)
-                # The cluster starts without the standalone node's volume, and loses one later.
-                if is_first == (replicas == 3):
-                    claims = f"{CORE}/persistentvolumeclaims"
-                    it.api("DELETE", f"{claims}/data-highwater-0")
-                    until(lambda claims=claims: "data-highwater-0" not in it.api.named(claims),
-                          "the claim is gone")
-
-
-if __name__ == "__main__":
-    os.umask(0o022)
-    packages.require(runc="runc", umoci="umoci", objcopy="binutils",
-                     **{"update-ca-certificates": "ca-certificates"})
-    kubernetes.install()
-    environments.TESTS.install()
-    enter_private_network()
-    HOSTS = Hosts()
-    run("chart", __doc__)
+@runs_pods
+def test_an_open_cluster_survives_a_reinstall_and_a_new_volume(it: Release) -> None:
+    for replicas in (1, 3):
+        for is_first in (True, False):
+            it.apply(f"replicas={replicas}")
+            it.settle(replicas)
+            if is_first:
+                it.admin("topic", "create", "t")
+                it.admin("produce", "t", "--message=kept")
+            assert it.admin("consume", "t", "--offset=:end") == "kept\n"
+            assert "<title>Highwater" in get(PODS[0], "/")
+            it.api.helm("uninstall", "highwater")
+            until(lambda: not it.api.named(f"{CORE}/pods"), "the pods have ended", 90)
+            # The cluster starts without the standalone node's volume, and loses one later.
+            if is_first == (replicas == 3):
+                claims = f"{CORE}/persistentvolumeclaims"
+                it.api("DELETE", f"{claims}/data-highwater-0")
+                until(lambda claims=claims: "data-highwater-0" not in it.api.named(claims),
+                      "the claim is gone")

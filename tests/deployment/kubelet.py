@@ -11,10 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from distribution import VERSION, seccomp
-from distribution.image import USER
-from distribution.runtime import Container, Member, Runtime, get
+from deployment import seccomp
+from deployment.runtime import Container, Member, Runtime, get
 from kit.kubernetes import CORE, NAMESPACE, Api
+from packager import VERSION
+from packager.image import USER
 
 ZONES = ("east", "west", "north", "south")
 # The names of load balancers lead straight to the pods.
@@ -156,6 +157,6 @@ class Kubelet(threading.Thread):
         self.join()
         for it in self.started:
             if kind:
-                print(f"--- {it.name}, exit code {it.process.poll()}\n{it.output.tail(8)}")
+                print(f"--- {it.name}, exit code {it.process.poll()}")
             it.kill()
             self.runtime.hosts.halt(it.name)

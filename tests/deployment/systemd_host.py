@@ -7,11 +7,11 @@ import signal
 from collections.abc import Iterator
 from pathlib import Path
 
-from distribution import debian
 from kit import commands, machine
 from kit.hosts import Hosts
 from kit.server import Server
 from kit.waiting import until
+from packager import debian
 
 LIMIT_S = 120
 

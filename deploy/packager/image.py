@@ -13,11 +13,11 @@ from pathlib import Path
 
 import yaml
 
-from distribution import ARCHITECTURE, CHART, VERSION, system_files
-from distribution.archives import a_record_comes_back
 from kit import commands, machine, operations
 from kit.packages import require, run
 from kit.server import Server
+from packager import ARCHITECTURE, CHART, VERSION, system_files
+from packager.archives import a_record_comes_back
 
 USER = 65532
 DATA_DIR = "/var/lib/highwater"

@@ -5,8 +5,8 @@ import re
 import subprocess
 from pathlib import Path
 
-from distribution import MACHINE
 from kit.binary import ROOT
+from packager import MACHINE
 
 NAME = "THIRD-PARTY-NOTICES"
 NOTICE = re.compile(r"(?i)(licen[cs]e|copying|copyright|notice|unlicense)")

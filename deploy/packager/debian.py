@@ -9,9 +9,9 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from distribution import ARCHITECTURE, DEBIAN, VERSION
 from kit import machine
 from kit.packages import CACHE, digest_of, require, run, stamped
+from packager import ARCHITECTURE, DEBIAN, VERSION
 
 SUITE = "bookworm"
 TRIAL_S = 300

@@ -1,6 +1,7 @@
 """Runs the image with runc as Docker or a kubelet would, on the hosts of a private network."""
 
 import json
+import os
 import shutil
 import socket
 import ssl
@@ -9,11 +10,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from distribution import name_server, seccomp
-from distribution.image import DATA_DIR, USER
+from deployment import name_server, seccomp
 from kit import commands
 from kit.hosts import Hosts
 from kit.seeded import Node
+from packager.image import DATA_DIR, USER
 
 
 def get(host: str, path: str, scheme: str = "HTTP") -> str:
@@ -86,6 +87,8 @@ class Runtime:
                   for to, it in binds.items()),
             ],
             "linux": {"namespaces": [network, *({"type": it} for it in ("pid", "mount", "cgroup"))],
+                      # The default is the container's name, which other tests use too.
+                      "cgroupsPath": f"highwater-{os.getpid()}-{member.names[0]}",
                       "seccomp": profile, "resources": {"memory": {"limit": 1 << 30}}},
         }
 

@@ -2,7 +2,7 @@ import unittest
 
 import pytest
 
-from distribution import notices
+from packager import notices
 
 pytestmark = pytest.mark.middle
 

@@ -6,9 +6,9 @@ import json
 import re
 from pathlib import Path
 
-from distribution import COMPOSE
 from kit.binary import ROOT
 from kit.packages import run
+from packager import COMPOSE
 
 PROFILE = json.loads((COMPOSE / "seccomp.json").read_text())
 ALLOWED = {name for rule in PROFILE["syscalls"] for name in rule["names"]}

@@ -1,0 +1,1 @@
+"""The chart, the containers and the packages of deploy/, and the installation from git."""

@@ -1,0 +1,42 @@
+"""What these tests need. A private network reaches no server, so downloads come before the test."""
+
+import sys
+
+from kit import environments, kubernetes, packages
+from kit.binary import ROOT
+from packager.debian import SUITE
+from suite import needs
+from suite.needs import Package
+
+
+class Kubernetes(needs.CondaPackage):
+    def provide(self) -> None:
+        kubernetes.install()
+
+
+class ComposeSchema(needs.Downloads):
+    def provide(self) -> None:
+        environments.COMPOSE.install()
+
+
+class BareDebian(needs.Downloads):
+    def provide(self) -> None:
+        # mmdebstrap needs root, which this process may lack.
+        code = "from packager import debian; debian.bare_system(debian.SUITE)"
+        packages.run([*needs.ROOT_USER.wrapper(), sys.executable, "-Bc", code], cwd=ROOT / "tests")
+
+
+KUBERNETES = Kubernetes("Helm and Kubernetes", kubernetes.HELM)
+COMPOSE_SCHEMA = ComposeSchema("the schema of Compose files", "compose")
+IP = Package("ip", "iproute2")
+HOSTS = (needs.ROOT_USER, needs.PRIVATE_NETWORK, IP)
+ARCHIVE = (Package("objcopy", "binutils"), Package("xz", "xz-utils"))
+IMAGE = (
+    *ARCHIVE, Package("runc", "runc"), Package("umoci", "umoci"),
+    Package("/usr/sbin/update-ca-certificates", "ca-certificates"),
+)
+DEBIAN = (
+    *ARCHIVE, Package("dpkg-shlibdeps", "dpkg-dev"), Package("mmdebstrap", "mmdebstrap"),
+    Package("systemd-nspawn", "systemd-container"),
+    BareDebian("a minimal Debian", f"debian-{SUITE}"),
+)
