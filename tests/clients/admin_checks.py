@@ -7,7 +7,8 @@ Beside what data_checks.py needs a client's broker offers `describe`, `delete`, 
 
 import time
 
-from checks import END, START, Record, compressible, equal, eventually, expect, numbered, verify
+from clients.checks import END, START, Record, compressible, equal, eventually, expect
+from clients.checks import numbered, verify
 
 UNKNOWN_TOPIC, OFFSET_OUT_OF_RANGE, TOO_LARGE, INVALID_TOPIC = 3, 1, 10, 17
 TOPIC_EXISTS, INVALID_PARTITIONS, INVALID_CONFIG = 36, 37, 40

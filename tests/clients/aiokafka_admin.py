@@ -11,8 +11,8 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.coordinator.protocol import ConsumerProtocolMemberAssignment
 from aiokafka.errors import for_code
 
-from checks import END, START, Config, Listed, Partition, equal
-from group_checks import Group
+from clients.checks import END, START, Config, Listed, Partition, equal
+from clients.group_checks import Group
 from kit.cluster import NODES
 
 

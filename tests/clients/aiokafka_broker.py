@@ -15,9 +15,9 @@ from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from aiokafka.structs import OffsetAndMetadata
 
-from aiokafka_admin import AdminRequests
-from checks import END, START, TIMEOUT_S, Read, equal, expect
-from group_checks import SESSION_MS
+from clients.aiokafka_admin import AdminRequests
+from clients.checks import END, START, TIMEOUT_S, Read, equal, expect
+from clients.group_checks import SESSION_MS
 from kit.secure_clients import reach
 
 LOOP = asyncio.new_event_loop()
@@ -103,7 +103,6 @@ class Transactional:
 class Broker(AdminRequests):
     """The broker under test as this client sees it; every topic name gets the run's prefix."""
 
-    LZ4_NEEDS_COORDINATOR = False
     NULL_HEADERS = True
     NEEDS_KEY_OR_VALUE = True
     # Its admin metadata requests allow creation, and its producer retries any topic error until its

@@ -20,7 +20,7 @@ CLIENTS = (
 # kcat sends no admin requests; it joins groups (-G).
 ADMIN = tuple(client for client in CLIENTS if client != "kcat")
 
-# The one behaviour that no client's program reports: log_verify.py does, once the broker has ended.
+# The one behaviour that no client's program reports: it stops the nodes, and so comes last.
 LOG_VERIFY = "log-verify"
 # All clients read one topic, which compacted.py writes.
 COMPACTED = "compacted"
@@ -79,10 +79,10 @@ BEHAVIOURS = (
     ("fan-in", "three producers, one consumer: every record once", CLIENTS),
     ("fan-out", "three groups: each reads every record", CLIENTS),
     ("transactions", "commit, abort, offsets, fencing and read_committed", CLIENTS),
-    (LOG_VERIFY, "`highwater log verify` finds all that it stored whole (with --start)", CLIENTS),
+    (LOG_VERIFY, "`highwater log verify` finds all that it stored whole", CLIENTS),
 )
 
-# client, behaviour: why that client cannot show it. Printed as `limit`, and not run.
+# client, behaviour: why that client cannot show it. It has no test.
 NO_ADMIN = "kcat sends no admin requests, nor commits on demand: it imports no such call"
 LIMITS = {("kcat", name): NO_ADMIN for name, _, clients in BEHAVIOURS if "kcat" not in clients}
 LIMITS["kcat", "pause-resume"] = "kcat pauses nothing (it imports no rd_kafka_pause_partitions)"
@@ -94,10 +94,10 @@ LIMITS |= {
     ("aiokafka", "delete-group"): "no DeleteGroups (admin/client.py)",
 }
 
-# What no group shows whose coordinator and members lose their connections (--kill, --change).
+# What no group shows whose coordinator and members lose their connections.
 QUIET = ("group-cooperative", "group-static")
 
-# The subset for CI (--quick): one behaviour of each kind.
+# The subset for CI: one behaviour of each kind.
 QUICK = (
     "create",
     "acks-all",
@@ -119,15 +119,13 @@ QUICK = (
 
 NAMES = tuple(name for name, _, _ in BEHAVIOURS)
 
-# What --group-protocol consumer runs: the clients with KIP-848, and the behaviours of groups.
+# What the setup `consumer` runs: the clients with KIP-848, and the behaviours of groups.
 CONSUMER_PROTOCOL = ("confluent", "rdkafka", "java", "franz-go")
 OF_GROUPS = NAMES[NAMES.index("group-two-rebalances"):]
 
 
 def owed_by(client):
-    """Names of the behaviours that client's program must report, in order."""
+    """Names of the behaviours that a client must show, in order."""
     return [
-        name
-        for name, _, clients in BEHAVIOURS
-        if client in clients and (client, name) not in LIMITS and name != LOG_VERIFY
+        name for name, _, owing in BEHAVIOURS if client in owing and (client, name) not in LIMITS
     ]

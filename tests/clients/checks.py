@@ -9,7 +9,6 @@ import json
 import os
 import random
 import sys
-import time
 import traceback
 from collections import namedtuple
 
@@ -19,15 +18,9 @@ from kit.waiting import until
 TIMEOUT_S = 20
 
 # The value of `large-record`. With its batch around it this is a little more than brokers and
-# clients allow by default, so both are told to allow twice as much. `runner.py` hands it to the
+# clients allow by default, so both are told to allow twice as much. `program.py` hands it to the
 # programs in other languages as LARGE_RECORD_BYTES.
 LARGE_RECORD_BYTES = 1_048_576
-
-# librdkafka ties lz4 to the coordinator request that came with the same Kafka release.
-NO_LZ4 = (
-    "stored and read back, but uncompressed: "
-    "librdkafka uses lz4 only where FindCoordinator is served"
-)
 
 Record = namedtuple(
     "Record", "partition key value headers timestamp", defaults=(0, None, None, (), None)
@@ -55,25 +48,17 @@ def arguments(description):
     return parser.parse_args()
 
 
-def run_all(client, names, functions):
+def run_all(names, functions):
     """Runs the checks of those names in order, printing one JSON line for each."""
     for name in names:
-        started = time.monotonic()
         status, note = "ok", None
         try:
             note = functions[name]()
         except Skip as reason:
             status, note = "skip", str(reason)
-        except Exception as error:  # a check may fail in any way; the report says which
-            status, note = "fail", f"{type(error).__name__}: {error} ({where(error)})"
-        line = {
-            "client": client,
-            "check": name,
-            "status": status,
-            "ms": round((time.monotonic() - started) * 1000),
-            "note": note,
-        }
-        print(json.dumps(line), flush=True)
+        except Exception:  # a check may fail in any way; the report says which
+            status, note = "fail", traceback.format_exc()
+        print(json.dumps({"check": name, "status": status, "note": note}), flush=True)
 
 
 def delete_own_topics(broker):
@@ -89,17 +74,6 @@ def delete_own_topics(broker):
                 broker.delete(name)
     except Exception as error:  # each client has errors of its own
         print(f"topics of this run stay: {error}", file=sys.stderr)
-
-
-def where(error):
-    """File and line of the check, rather than of what it called."""
-    frames = [
-        f"{frame.filename.rpartition('/')[2]}:{frame.lineno}"
-        for frame in traceback.extract_tb(error.__traceback__)
-    ]
-    files = ("kcat", "data_checks", "admin_checks", "group_checks")
-    own = [frame for frame in frames if frame.startswith(files)]
-    return (own or frames)[-1]
 
 
 def expect(condition, message):

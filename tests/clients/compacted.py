@@ -1,12 +1,9 @@
-"""Writes the topic of the check `compacted`, waits until the broker has compacted it, and prints
-the environment variables that describe it to the clients' programs as one JSON object.
+"""Writes the topic of the check `compacted`, and waits until the broker has compacted it.
 
 The record at offset N has the value `value N`. Of the batches of each codec, compaction leaves
 some records, none, only the first, only the last, and all.
 """
 
-import json
-import sys
 import time
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
@@ -65,7 +62,8 @@ def stored(bootstrap: str, topic: str) -> list[int]:
     return offsets
 
 
-def main(bootstrap: str, topic: str) -> None:
+def create(bootstrap: str, topic: str) -> dict[str, str]:
+    """Returns the environment variables that describe the topic to the clients' programs."""
     until(lambda: is_created(bootstrap, topic), f"{topic} is created", LIMIT_S)
     end, kept = 0, []
     for codec in CODECS:
@@ -87,8 +85,4 @@ def main(bootstrap: str, topic: str) -> None:
     starts = (0, 4, 55, 68, 110, 121, 189, 215, 244, end - 1)
     numbers = {"COMPACTED_OFFSETS": kept, "COMPACTED_STARTS": starts}
     lists = {name: ",".join(map(str, values)) for name, values in numbers.items()}
-    print(json.dumps({"COMPACTED_TOPIC": topic, **lists}))
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])
+    return {"COMPACTED_TOPIC": topic, **lists}

@@ -6,7 +6,7 @@ from confluent_kafka import TopicCollection, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from confluent_kafka.admin import NewPartitions, NewTopic, OffsetSpec, ResourceType
 
-from checks import END, START, TIMEOUT_S, Config, Listed, Partition, equal, expect
+from clients.checks import END, START, TIMEOUT_S, Config, Listed, Partition, equal, expect
 
 SPECS = {START: OffsetSpec.earliest, END: OffsetSpec.latest, -3: OffsetSpec.max_timestamp}
 

@@ -11,8 +11,8 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from checks import START, TIMEOUT_S, Read, equal, expect
-from confluent_admin import AdminRequests
+from clients.checks import START, TIMEOUT_S, Read, equal, expect
+from clients.confluent_admin import AdminRequests
 from kit.secure_clients import properties
 
 COORDINATOR_ERRORS = {
@@ -27,8 +27,6 @@ COORDINATOR_ERRORS = {
 class Broker(AdminRequests):
     """The broker under test as this client sees it; every topic name gets the run's prefix."""
 
-    # librdkafka ties lz4 to the coordinator request that came with the same Kafka release.
-    LZ4_NEEDS_COORDINATOR = True
     NULL_HEADERS = True
     NEEDS_KEY_OR_VALUE = False
     DESCRIBE_CREATES = False

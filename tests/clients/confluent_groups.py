@@ -5,9 +5,9 @@ import os
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka import ConsumerGroupTopicPartitions as GroupPartitions
 
-from checks import END, TIMEOUT_S, equal
-from confluent_broker import COORDINATOR_ERRORS, Broker, as_read, error_code
-from group_checks import SESSION_MS, Group
+from clients.checks import END, TIMEOUT_S, equal
+from clients.confluent_broker import COORDINATOR_ERRORS, Broker, as_read, error_code
+from clients.group_checks import SESSION_MS, Group
 
 STATES = {"STABLE": "Stable", "EMPTY": "Empty"}
 

@@ -7,17 +7,16 @@ A client's broker offers `create`, `partitions_of`, `produce`, `produce_idempote
 import contextlib
 import time
 
-from checks import END, LARGE_RECORD_BYTES, NO_LZ4, START, TIMEOUT_S, Record, Skip, compressible
-from checks import equal, expect, incompressible, numbered, verify, verify_compacted
-from kit.protocol import Api
+from clients.checks import END, LARGE_RECORD_BYTES, START, TIMEOUT_S, Record, compressible
+from clients.checks import equal, expect, incompressible, numbered, verify, verify_compacted
 
 KIB = 1024
 PARKED_MS = 3000
 OFFSET_OUT_OF_RANGE = 1
 
 
-def checks(broker, served):
-    """The checks by name. `served` is the broker's own table of requests."""
+def checks(broker):
+    """The checks by name."""
 
     def round_trip(topic, records, at_least=0, **config):
         delivered = broker.produce(topic, records, **config)
@@ -54,9 +53,6 @@ def checks(broker, served):
             round_trip(topic, records, codec=name)
             if name == "none":
                 return
-            if name == "lz4" and broker.LZ4_NEEDS_COORDINATOR:
-                if Api.FIND_COORDINATOR not in served:
-                    raise Skip(NO_LZ4)
             # Above the default max.message.bytes unless the client compressed it.
             big = Record(0, b"big", compressible(2 * KIB * KIB))
             broker.produce(topic, [big], codec=name, largest=4 * KIB * KIB)

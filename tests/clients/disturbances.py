@@ -1,10 +1,11 @@
 """What happens to a cluster, round and round, while clients or tools use it."""
 
+import contextlib
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from kit import procedures
-from kit.checks import FAILURES, reason
 from kit.cluster import NODES
 from kit.procedures import FOURTH, command
 
@@ -16,68 +17,51 @@ AWAY_S, BETWEEN_KILLS_S = 0.5, 4
 BETWEEN_CHANGES_S = 4
 
 
-class Disturbance:
-    """A context manager. Rounds go on in a thread until it is left; the last one is finished."""
+@contextlib.contextmanager
+def repeating(one_round, cluster):
+    """Runs rounds in a thread. At the end it finishes the last one, and raises any failure."""
+    ending = threading.Event()
 
-    # The name of its check, and what `count` counts.
-    NAME = COUNTED = None
+    def repeat():
+        number = 0
+        while not ending.is_set():
+            one_round(cluster, number, ending.wait)
+            number += 1
 
-    def __init__(self, cluster):
-        self.cluster, self.count, self.failure = cluster, 0, None
-        self.ending = threading.Event()
-        self.thread = threading.Thread(target=self._run)
-
-    def one_round(self):
-        raise NotImplementedError
-
-    def _run(self):
+    with ThreadPoolExecutor(1) as pool:
+        rounds = pool.submit(repeat)
         try:
-            while not self.ending.is_set():
-                self.one_round()
-                self.count += 1
-        except FAILURES as failure:
-            self.failure = f"after {self.count} {self.COUNTED}: {reason(failure)}"
-
-    def __enter__(self):
-        self.thread.start()
-        return self
-
-    def __exit__(self, *_):
-        self.ending.set()
-        self.thread.join()
+            yield
+        finally:
+            ending.set()
+        rounds.result()
 
 
-class Killings(Disturbance):
+def kill_next(cluster, number, pause):
     """The nodes are killed in turn, and started again."""
-
-    NAME, COUNTED = "killed", "kills"
-
-    def one_round(self):
-        self.ending.wait(BETWEEN_KILLS_S)
-        node = self.cluster[1 + self.count % NODES]
-        node.kill()
-        time.sleep(AWAY_S)
-        node.start_again()
+    pause(BETWEEN_KILLS_S)
+    node = cluster[1 + number % NODES]
+    node.kill()
+    time.sleep(AWAY_S)
+    node.start_again()
 
 
-class Changes(Disturbance):
+def change_members(cluster, _number, pause):
     """A fourth node joins and gets its share, the others are restarted, and it leaves again."""
 
-    NAME, COUNTED = "changed", "rounds of changes"
+    def change(*words):
+        command(cluster, *words)
+        pause(BETWEEN_CHANGES_S)
 
-    def one_round(self):
-        with procedures.fourth_node(self.cluster):
-            command(self.cluster, "partition", "balance")
-            self.change("partition", "elect-leaders")
-            for node in self.cluster.nodes:
-                procedures.restart(self.cluster, node)
-                self.ending.wait(BETWEEN_CHANGES_S)
-            self.change("cluster", "drain", FOURTH)
-        # Until it was stopped, new topics were given replicas there.
-        command(self.cluster, "cluster", "drain", FOURTH)
-        self.change("cluster", "remove", FOURTH, "--yes")
-        procedures.wait_until_whole(self.cluster)
+    with procedures.fourth_node(cluster):
+        command(cluster, "partition", "balance")
+        change("partition", "elect-leaders")
+        for node in cluster.nodes:
+            procedures.restart(cluster, node)
+            pause(BETWEEN_CHANGES_S)
+        change("cluster", "drain", FOURTH)
 
-    def change(self, *words):
-        command(self.cluster, *words)
-        self.ending.wait(BETWEEN_CHANGES_S)
+    # Until it was stopped, new topics were given replicas there.
+    command(cluster, "cluster", "drain", FOURTH)
+    change("cluster", "remove", FOURTH, "--yes")
+    procedures.wait_until_whole(cluster)

@@ -1,24 +1,32 @@
-"""A broker to run something of our own against: Highwater, or Apache Kafka under the same roof.
-
-Each is a context manager that starts it on a free port, gives its bootstrap address, and leaves no
-process behind. What clients of others are run against is started by `broker.py`, where starting and
-stopping are checks of their own.
-"""
+"""Highwater or Apache Kafka as a context manager that yields the bootstrap address."""
 
 import contextlib
 
-from kit import apache_kafka, binary, machine
-from kit.highwater import Highwater
+import pytest
 
-# As `apache-kafka` does: a new group does not wait for more members.
+from kit import apache_kafka, machine
+from kit.highwater import Highwater
+from suite import needs
+
+# As in `apache-kafka`, a new group does not wait for more members. That would take most of a run.
 SETTINGS = ["group_initial_rebalance_delay_ms=0"]
+# The parameters for `named`.
+BOTH = [
+    "highwater",
+    pytest.param("kafka", marks=[pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS)]),
+]
+
+
+class TimelyHighwater(Highwater):
+    START_S = 30
+    STOP_S = 30
 
 
 @contextlib.contextmanager
-def highwater(program):
+def highwater(program, *sets):
     with (
         machine.directory("interop") as directory,
-        Highwater(program, directory / "data", sets=SETTINGS) as broker,
+        TimelyHighwater(program, directory / "data", sets=[*SETTINGS, *sets]) as broker,
     ):
         yield broker.address
 
@@ -33,13 +41,5 @@ def kafka(properties=""):
         yield broker.address
 
 
-def add_options(parser):
-    """Which brokers: --binary and --kafka."""
-    binary.add_option(parser)
-    parser.add_argument("--kafka", action="store_true", help="run it against Apache Kafka as well")
-
-
-def chosen(options):
-    """The brokers asked for, not started yet, by name."""
-    brokers = {"highwater": highwater(options.binary)}
-    return brokers | ({"kafka": kafka()} if options.kafka else {})
+def named(name, program):
+    return kafka() if name == "kafka" else highwater(program)

@@ -15,7 +15,7 @@ import threading
 import time
 from collections import namedtuple
 
-from checks import TIMEOUT_S, equal, expect, numbered, verify
+from clients.checks import TIMEOUT_S, equal, expect, numbered, verify
 
 # What a broker's `group` answers: None where the group does not exist, else this. The members
 # are one sorted list of owned partitions each.

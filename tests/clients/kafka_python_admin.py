@@ -7,8 +7,8 @@ from kafka.admin import AlterConfigOp, ConfigResource, ConfigResourceType
 from kafka.admin._configs import ConfigSourceType
 from kafka.structs import OffsetAndMetadata
 
-from checks import Config, Listed, Partition, equal
-from group_checks import Group
+from clients.checks import Config, Listed, Partition, equal
+from clients.group_checks import Group
 
 # alter_configs and delete_groups answer with the text or the name of an error.
 BY_NAME = {

@@ -11,9 +11,9 @@ from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssi
 from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.structs import OffsetAndMetadata
 
-from checks import END, START, TIMEOUT_S, Read, equal, expect
-from group_checks import SESSION_MS
-from kafka_python_admin import AdminRequests
+from clients.checks import END, START, TIMEOUT_S, Read, equal, expect
+from clients.group_checks import SESSION_MS
+from clients.kafka_python_admin import AdminRequests
 from kit.secure_clients import reach
 
 ASSIGNORS = {
@@ -135,7 +135,6 @@ class Transactional:
 class Broker(AdminRequests):
     """The broker under test as this client sees it; every topic name gets the run's prefix."""
 
-    LZ4_NEEDS_COORDINATOR = False
     # The producer takes only bytes as the value of a header, and no record without both.
     NULL_HEADERS = False
     NEEDS_KEY_OR_VALUE = True

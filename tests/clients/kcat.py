@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """kcat (librdkafka as the distribution ships it): one process per step, as a person types it.
 
 kcat has no admin requests. One check creates its topic by producing to it; the topics of all
@@ -12,13 +11,11 @@ import threading
 import time
 from pathlib import Path
 
-import api_versions
-import kcat_groups
-from checks import LARGE_RECORD_BYTES, NO_LZ4, TIMEOUT_S, Read, Record, Skip, arguments
-from checks import compressible, delete_own_topics, equal, expect, incompressible, numbered
-from checks import eventually, run_all, verify, verify_compacted
-from confluent_groups import GroupBroker
-from kit.protocol import Api
+from clients import kcat_groups
+from clients.checks import LARGE_RECORD_BYTES, TIMEOUT_S, Read, Record, Skip, arguments
+from clients.checks import compressible, delete_own_topics, equal, expect, incompressible, numbered
+from clients.checks import eventually, run_all, verify, verify_compacted
+from clients.confluent_groups import GroupBroker
 
 KIB = 1024
 # Sizes before bytes, so that keys and values may hold anything.
@@ -94,7 +91,7 @@ def parse(output):
     return read
 
 
-def checks(kcat, broker, served, scratch):
+def checks(kcat, broker, scratch):
     def round_trip(topic, records, *options, acks="all"):
         kcat.produce(topic, records, *options, acks=acks)
         verify(kcat.read(topic, partition=records[0].partition), records)
@@ -141,8 +138,6 @@ def checks(kcat, broker, served, scratch):
             round_trip(topic, records, *options)
             if name == "none":
                 return
-            if name == "lz4" and Api.FIND_COORDINATOR not in served:
-                raise Skip(NO_LZ4)
             # Above the default max.message.bytes unless kcat compressed it.
             big = scratch / "big"
             big.write_bytes(compressible(2 * KIB * KIB))
@@ -333,14 +328,13 @@ def main():
     options = arguments(__doc__)
     kcat = Kcat(options.bootstrap, options.prefix)
     broker = GroupBroker(options.bootstrap, options.prefix)
-    served = api_versions.api_versions(options.bootstrap)
     with tempfile.TemporaryDirectory(prefix="interop-kcat-") as scratch:
         functions = {
-            **checks(kcat, broker, served, Path(scratch)),
+            **checks(kcat, broker, Path(scratch)),
             **kcat_groups.checks(kcat, broker, FORMAT, parse),
             "transactions": lambda: transactions(kcat, broker),
         }
-        run_all("kcat", options.checks, functions)
+        run_all(options.checks, functions)
     delete_own_topics(broker)
 
 

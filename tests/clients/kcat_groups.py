@@ -9,7 +9,7 @@ import re
 import subprocess
 import threading
 
-from checks import TIMEOUT_S, equal, eventually, numbered, verify
+from clients.checks import TIMEOUT_S, equal, eventually, numbered, verify
 
 SESSION = ["-X", "session.timeout.ms=6000", "-X", "heartbeat.interval.ms=300"]
 COMMIT_INTERVAL_MS = 100

@@ -7,16 +7,18 @@ import os
 import shutil
 import statistics
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
-import install
-from kit import commands, environments, machine
+from clients import install
+from kit import commands, machine
 from kit.binary import ROOT
 from kit.highwater import Dev
+from suite import needs
 
-pytestmark = pytest.mark.middle
+pytestmark = pytest.mark.full
 
 STARTS = 30
 LIMIT_S = 600
@@ -55,15 +57,16 @@ def test_a_dev_node_serves_once_it_has_printed_its_address_and_leaves_nothing(ar
 
 
 def test_example_in_python(args):
-    python = environments.TESTS.install()
-    run_example(args, "python", "Ran 1 test", python, "-m", "unittest")
+    run_example(args, "python", "Ran 1 test", sys.executable, "-m", "unittest")
 
 
+@pytest.mark.needs(*needs.JAVA_TOOLS)
 def test_example_in_java(args):
     install.java_tools()
     run_example(args, "java", "Tests run: 1, Failures: 0", "mvn", "--batch-mode", "test")
 
 
+@pytest.mark.needs(needs.GO)
 def test_example_in_go(args):
     go = install.go_command(ROOT / "docs" / "embedded" / "go")
     run_example(args, "go", "--- PASS", *go, "test", "-v", "-count=1")

@@ -5,39 +5,40 @@ stretched batches and the markers that cover gaps. kafka-go returns any marker a
 reads only a second copy, which is made afterwards and has none.
 """
 
+import contextlib
 import json
 import os
-import subprocess
 import time
-from argparse import Namespace
-from pathlib import Path
 
 import pytest
 
-from behaviours import CLIENTS
-from kit import apache_kafka, commands, environments
+from clients import compacted
+from clients.behaviours import CLIENTS, COMPACTED
+from clients.program import NEEDS, Program
+from kit import apache_kafka, commands, machine
 from kit.checks import running
 from kit.mirrors import Mirror
 from suite import needs
 
 pytestmark = [
-    pytest.mark.full,
-    pytest.mark.needs(*needs.APPLICATIONS, needs.GO, needs.NPM, needs.CXX),
+    pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS), pytest.mark.xdist_group("mirrored"),
 ]
 
-HERE, TOPIC, UNCOMPACTED = Path(__file__).parent, "gaps", "--config=cleanup.policy=delete"
+TOPIC, UNCOMPACTED = "gaps", "--config=cleanup.policy=delete"
 
 
-def test_every_client_reads_across_the_gaps(args: Namespace, directory: Path) -> None:
+@pytest.fixture(scope="module")
+def copies(args):
+    """The nodes by the name of their copy, and the variables that describe the topic."""
     apache_kafka.fetch()
-    with (apache_kafka.ApacheKafka(directory, "log.cleaner.backoff.ms=500\n") as source,
+    with (machine.directory("mirrored") as directory,
+          apache_kafka.ApacheKafka(directory, "log.cleaner.backoff.ms=500\n") as source,
           running(args) as target, running(args) as later):
-        told = json.loads(subprocess.check_output(
-            [environments.TESTS.install(), HERE / "compacted.py", source.address, TOPIC]))
+        told = compacted.create(source.address, TOPIC)
         mirror = Mirror(target, source).create(UNCOMPACTED)
         address = source.address
 
-        def write(*words: str, aborts: bool = False) -> None:
+        def write(*words, aborts=False):
             (row,) = json.loads(commands.output(args.binary, "topic", "offsets", TOPIC, "--json",
                                                 address=address))
             offsets = range(row["offset"], row["offset"] + 3)
@@ -58,6 +59,15 @@ def test_every_client_reads_across_the_gaps(args: Namespace, directory: Path) ->
         refused = commands.output(args.binary, "produce", TOPIC, "-p0", "--expect-offset=0", "-mx",
                                   address=source.address, code=1)
         assert "would ignore the expected offset" in refused, refused
-        for node, clients in ((later, CLIENTS), (target, sorted({*CLIENTS} - {"kafka-go"}))):
-            subprocess.run([HERE / "run", "--bootstrap", node.address, "--only=compacted",
-                            f"--clients={','.join(clients)}"], env=os.environ | told, check=True)
+        yield {"live": target, "later": later}, told
+
+
+@pytest.mark.parametrize(("copy", "client"), [
+    pytest.param(copy, client, marks=pytest.mark.needs(*NEEDS.get(client, ())))
+    for copy in ("later", "live") for client in CLIENTS if (copy, client) != ("live", "kafka-go")
+])
+def test_a_client_reads_across_the_gaps(copies, copy, client):
+    nodes, variables = copies
+    os.environ.update(variables)
+    with contextlib.closing(Program(client, nodes[copy].address)) as program:
+        program.check(COMPACTED)

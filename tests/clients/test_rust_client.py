@@ -1,89 +1,34 @@
-"""Runs the suite of our own Rust client against real brokers, on both of its runtimes.
-
-    scripts/interop/rust-client                       Highwater, target/release/highwater
-    scripts/interop/rust-client --binary BIN          another build of it
-    scripts/interop/rust-client --kafka               Apache Kafka as well, by `apache-kafka`
-
-Prints a row for each behaviour with what came of it on each broker and runtime; what a failure said
-follows. Exit code 1 when one failed. The suite itself is client/client/tests/broker.
-"""
+"""Runs client/client/tests/broker, the suite of our Rust client on both of its runtimes."""
 
 import json
-import os
 import re
-import subprocess
-import sys
 
-import either_broker
+import pytest
+
+from clients import either_broker
+from kit import commands
 from kit.binary import ROOT
-from kit.checks import parser
+from suite import needs
 
-VARIABLE = "HIGHWATER_TEST_BOOTSTRAP_SERVER"
-# As the whole workspace is built for its tests, so that nothing is built twice: with `--test`,
-# Cargo compiles the dependencies once more.
-BUILD = ["cargo", "test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]
-SUITE_LIMIT_S = 600
-BUILD_LIMIT_S = 1800
-# A behaviour that hangs ends with the suite's limit; this many run side by side.
-THREADS = 4
-RESULT = re.compile(r"^test (\w+)::([\w:]+) \.\.\. (\w+)", re.MULTILINE)
+pytestmark = [pytest.mark.middle, pytest.mark.needs(needs.QUICK_BUILD)]
+
+LIMIT_S = 600
 
 
-def build_suite() -> str:
-    lines = subprocess.check_output([*BUILD, "-q"], cwd=ROOT, timeout=BUILD_LIMIT_S).splitlines()
+@pytest.fixture(scope="module")
+def program():
+    """The build is already done, so cargo only names its files."""
+    words = [*needs.QUICK_BUILD.words.split(), "--message-format=json-render-diagnostics"]
+    lines = commands.output("cargo", *words, cwd=ROOT, limit_s=None).splitlines()
     programs = (it for it in map(json.loads, lines) if it.get("executable"))
     return next(it["executable"] for it in programs if it["target"]["name"] == "broker")
 
 
-def run_suite(suite, bootstrap):
-    """{(runtime, behaviour): ok or FAILED}, and all that was printed."""
-    environment = os.environ | {VARIABLE: bootstrap}
-    command = [suite, f"--test-threads={THREADS}"]
-    done = subprocess.run(
-        command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False,
-        timeout=SUITE_LIMIT_S,
-    )
-    results = {(runtime, name): said for runtime, name, said in RESULT.findall(done.stdout)}
-    if done.returncode != 0 and "FAILED" not in results.values():
-        sys.exit(f"the suite did not run:\n{done.stdout}{done.stderr}")
-    return results, done.stdout
-
-
-def table(columns):
-    """Rows of behaviours, columns of broker and runtime."""
-    names = sorted({name for results, _ in columns.values() for _, name in results})
-    runtimes = sorted({one for results, _ in columns.values() for one, _ in results})
-    heads = [(broker, runtime) for broker in columns for runtime in runtimes]
-    width = max(map(len, names))
-    print(" " * width, *(f"{broker}/{runtime}" for broker, runtime in heads), sep="  ")
-    for name in names:
-        cells = (
-            columns[broker][0].get((runtime, name), "-").ljust(len(f"{broker}/{runtime}"))
-            for broker, runtime in heads
+@pytest.mark.parametrize("broker", either_broker.BOTH)
+def test_rust_client(args, program, broker):
+    with either_broker.named(broker, args.binary) as address:
+        printed = commands.output(
+            program, "--test-threads=4", cwd=ROOT, limit_s=LIMIT_S,
+            environment={"HIGHWATER_TEST_BOOTSTRAP_SERVER": address},
         )
-        print(name.ljust(width), *cells, sep="  ")
-
-
-def main():
-    words = parser(__doc__)
-    either_broker.add_options(words)
-    brokers = either_broker.chosen(words.parse_args())
-    suite = build_suite()
-    columns = {}
-    for name, started in brokers.items():
-        with started as bootstrap:
-            columns[name] = run_suite(suite, bootstrap)
-    table(columns)
-    failed = False
-    for broker, (results, printed) in columns.items():
-        bad = [f"{runtime}::{name}" for (runtime, name), said in results.items() if said != "ok"]
-        if bad:
-            failed = True
-            print(f"\n{broker}: {len(bad)} of {len(results)} failed\n{printed}")
-        else:
-            print(f"\n{broker}: {len(results)} passed")
-    sys.exit(failed)
-
-
-if __name__ == "__main__":
-    main()
+    assert re.search(r"test result: ok\. [1-9]\d* passed; 0 failed; 0 ignored", printed), printed

@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from checks import equal, expect
+from clients.checks import equal, expect
 
 
 class Transactional(Protocol):

@@ -1,6 +1,6 @@
 """An Apache Kafka to compare with: one node, broker and controller in one process.
 
-`scripts/interop/apache-kafka` fetches it, writes the settings of all its nodes, and starts java.
+`tests/clients/apache-kafka` fetches it, writes the settings of all its nodes, and starts java.
 """
 
 import os
