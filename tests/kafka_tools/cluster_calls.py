@@ -5,7 +5,7 @@ import re
 
 from clusters.cluster_load import TOPIC
 from kit.waiting import until
-from step import Step
+from kafka_tools.step import Step
 
 LIMIT_S, LOOK_AGAIN_S = 60, 0.2
 PARTITION = re.compile(r"Partition: (\d+)\s+Leader: (\S+)\s+Replicas: (\S+)\s+Isr: (\S*)")

@@ -8,7 +8,7 @@ as wide as ids are.
 import difflib
 import re
 
-from step import Order
+from kafka_tools.step import Order
 
 UUID = r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}"
 

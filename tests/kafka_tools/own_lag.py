@@ -44,10 +44,8 @@ def described_by_highwater(binary, bootstrap, group):
 
 
 def differences(binary, bootstrap, printed):
-    """What each says that the other does not; None where Kafka's tool printed no lag."""
+    """What each says that the other does not; nothing where Kafka's tool printed no lag."""
     theirs = described_by_kafka(printed)
-    if not theirs:
-        return None
     groups = sorted({row[0] for row in theirs})
     ours = [row for group in groups for row in described_by_highwater(binary, bootstrap, group)]
     said = [f"kafka-consumer-groups: {' '.join(row)}" for row in theirs if row not in ours]

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from kit.connection import Connection
 from kit.packages import CACHE
-from step import OWN_PROCESS, File, Mark, Requests, Start, Stop, tool_of
+from kafka_tools.step import OWN_PROCESS, File, Mark, Requests, Start, Stop, tool_of
 
 HERE = Path(__file__).resolve().parent
 KAFKA_LIBRARIES = CACHE / "apache-kafka" / "lib"

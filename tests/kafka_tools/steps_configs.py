@@ -1,6 +1,6 @@
 """kafka-configs, for topics, brokers and what else has configuration."""
 
-from step import ByDesign, File, Order, Step, Suite
+from kafka_tools.step import ByDesign, File, Order, Step, Suite
 
 
 def configs(name, options, **more):

@@ -1,6 +1,6 @@
 """kafka-console-producer and kafka-console-consumer."""
 
-from step import ByDesign, Order, Step, Suite
+from kafka_tools.step import ByDesign, Order, Step, Suite
 
 FORMAT = "org.apache.kafka.tools.consumer"
 # Reads until nothing came for that long, which ends with exit code 0.

@@ -1,6 +1,6 @@
 """kafka-get-offsets, kafka-delete-records, kafka-log-dirs; and what asks about the whole node."""
 
-from step import ByDesign, File, Mark, Order, Step, Suite
+from kafka_tools.step import ByDesign, File, Mark, Order, Step, Suite
 
 KEYED = "--reader-property parse.key=true --reader-property key.separator=:"
 

@@ -1,6 +1,6 @@
 """kafka-consumer-groups and kafka-groups."""
 
-from step import File, Mark, Order, Start, Step, Stop, Suite
+from kafka_tools.step import File, Mark, Order, Start, Step, Stop, Suite
 
 LINES = "".join(f"key-{n}:value-{n}\n" for n in range(30))
 MORE = "".join(f"key-{n}:more-{n}\n" for n in range(6))

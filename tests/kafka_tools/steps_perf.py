@@ -1,6 +1,6 @@
 """The performance tools, and the verifiable producer and consumer of Kafka's own tests."""
 
-from step import ByDesign, File, Order, Step, Suite
+from kafka_tools.step import ByDesign, File, Order, Step, Suite
 
 RATES = (r"[\d.]+ (records/sec|MB/sec|ms)", r"N \1")
 

@@ -4,8 +4,8 @@ from functools import partial
 from typing import Any
 
 from kit.queues import join_streams_group, streams_heartbeat
-from step import ByDesign, Order, Requests, Start, Step, Stop, Suite
-from steps_transactions import MEMBER_IDS
+from kafka_tools.step import ByDesign, Order, Requests, Start, Step, Stop, Suite
+from kafka_tools.steps_transactions import MEMBER_IDS
 
 CONSUMER = "console-share-consumer --topic jobs --group queue"
 FIELDS = "--formatter-property print.offset=true --formatter-property print.delivery=true"

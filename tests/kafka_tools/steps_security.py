@@ -1,6 +1,6 @@
 """kafka-acls, and the users and quotas of kafka-configs. Both sides have an authorizer."""
 
-from step import Order, Step, Suite
+from kafka_tools.step import Order, Step, Suite
 
 KAFKA_SETTINGS = """
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer

@@ -1,6 +1,6 @@
 """kafka-topics: create, describe, alter, list, delete, and what goes wrong with each."""
 
-from step import ByDesign, Order, Step, Suite
+from kafka_tools.step import ByDesign, Order, Step, Suite
 
 TOPICS = Suite(
     "topics",

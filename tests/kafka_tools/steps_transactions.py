@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from step import Order, Start, Step, Stop, Suite
+from kafka_tools.step import Order, Start, Step, Stop, Suite
 
 # Brokers choose producer ids and member ids, and a duration depends on the moment.
 PRODUCER_IDS = (

@@ -1,24 +1,26 @@
 """Kafka's own tools describe a cluster rightly and change it, while records are produced and nodes
 are killed, join, restart and leave. In the end every record is there once, and the replicas on the
 disks are equal batch by batch, which stands for kafka-replica-verification.
-
-Started by `scripts/interop/cluster-tools`.
 """
 
 import json
 import re
 import shutil
-import sys
 
-import install
+import pytest
+
+from clients import install
 from clusters import replicas
-from cluster_calls import Tools, wait
 from clusters.cluster_load import TOPIC, check_records
-from kit import binary, checks, machine, procedures
+from kafka_tools.cluster_calls import Tools, wait
+from kafka_tools.side import Side
+from kit import procedures
 from kit.cluster import NODES, Cluster
 from kit.numbered_lines import NumberedLines
 from kit.procedures import FOURTH
-from side import Side
+from suite import needs
+
+pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS)]
 
 PARTITIONS, LINES = 6, 3000
 EVERYONE = list(range(1, NODES + 1))
@@ -47,19 +49,16 @@ def check_killed(tools, cluster):
     versions = tools.say("broker-api-versions")
     for node, one in cluster.nodes.items():
         assert f"{one.address} (id: {node} " in versions, f"node {node} is not in {versions[:300]}"
-    print("  all nodes: leaders, replicas and in-sync replicas are described, and all brokers")
 
     cluster[2].kill()
     check_described(tools, [1, 3])
     assert len(tools.partitions("--under-replicated-partitions")) == PARTITIONS
     assert not tools.partitions("--unavailable-partitions")
     assert not tools.partitions("--under-min-isr-partitions")
-    print("  node 2 killed: others lead, and every partition is under-replicated")
 
     cluster.start_again([2])
     check_described(tools, EVERYONE)
     assert not tools.partitions("--under-replicated-partitions")
-    print("  node 2 back: everything is in sync")
 
 
 def check_quorum(tools, voters):
@@ -107,7 +106,6 @@ def check_throttled(tools, cluster, load):
     for node in cluster.nodes:
         told = tools.say(f"configs --describe --entity-type brokers --entity-name {node}")
         assert "replication.throttled.rate" not in told, f"node {node} is throttled: {told}"
-    print("  a throttled partition moves when the rate lets it, and the tool lifts the throttle")
 
 
 def unregister(tools, cluster, node, server):
@@ -128,11 +126,9 @@ def check_nodes_change(tools, cluster):
             procedures.restart(cluster, node)
             check_quorum(tools, EVERYONE)
         check_moved(tools, wanted, QUICKLY)
-        print("  node 4 joined: moves to it outlast a rolling restart, and the quorum is described")
 
         unregister(tools, cluster, 3, cluster[3])
         check_quorum(tools, others)
-        print("  node 3 unregistered: node 4 keeps the metadata in its place")
 
         shutil.rmtree(cluster[3].data_dir)
         cluster.format_node(cluster[3].data_dir, 3)
@@ -140,7 +136,6 @@ def check_nodes_change(tools, cluster):
         check_moved(tools, tools.proposal(EVERYONE))
         unregister(tools, cluster, FOURTH, fourth)
     check_quorum(tools, EVERYONE)
-    print("  node 3 joined with an empty disk, and node 4 left")
 
 
 def check_features(tools):
@@ -155,7 +150,6 @@ def check_features(tools):
     assert "UPDATE_FEATURES" not in said, f"the request is not served: {said}"
     said = tools.say("features describe")
     assert re.search(wanted, said), f"after a downgrade that was refused: {said!r}"
-    print(f"  {FEATURE} is {NEWEST}, and a downgrade is refused")
 
 
 def check_log_dirs(tools, cluster):
@@ -167,7 +161,6 @@ def check_log_dirs(tools, cluster):
     assert said.count("completed successfully") == NODES, said
     said = tools.reassign(wanted, "--execute", code=1, log_dirs=["/elsewhere", *own[1:]])
     assert "LogDirNotFoundException" in said, said
-    print("  a plan may name the directory of each node, and no other")
 
 
 def check(tools, cluster):
@@ -175,31 +168,20 @@ def check(tools, cluster):
     with NumberedLines(cluster, TOPIC) as load:
         check_killed(tools, cluster)
         check_moved(tools, {0: [3, 1], 1: [2], 2: [1, 3, 2]})
-        print("  partitions moved, and led by their preferred replicas")
         check_throttled(tools, cluster, load)
         check_nodes_change(tools, cluster)
     check_records(cluster, load)
     replicas.wait_until_equal(cluster, TOPIC)
-    print(f"  each of {load.lines:,} records is there once, and the replicas are equal")
     check_features(tools)
     check_log_dirs(tools, cluster)
     cluster.stop()
     replicas.compare(cluster, TOPIC, PARTITIONS)
 
 
-def main():
-    words = checks.parser(__doc__)
-    binary.add_option(words)
-    args = words.parse_args()
-    install.install(["tools"])
+def test_cluster_tools(args, directory):
+    install.tools()
     with (
-        machine.directory("cluster-tools") as directory,
         Cluster(args.binary, directory) as cluster,
         Side("highwater", cluster.address, directory / "tools") as side,
     ):
         check(Tools(side), cluster)
-    print("cluster-tools: passed")
-
-
-if __name__ == "__main__":
-    sys.exit(main())

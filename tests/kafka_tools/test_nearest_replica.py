@@ -1,5 +1,5 @@
 """Consumers read the replica in their own rack, and get every record once, in order, when that one
-or the leader is killed meanwhile. Started by `scripts/interop/nearest-replica`.
+or the leader is killed meanwhile.
 
 Three nodes in a rack each, and a partition with a replica on all of them. librdkafka, Kafka's Java
 consumer and `highwater consume` stand in the rack of a follower. Metrics say who served them.
@@ -13,14 +13,19 @@ import subprocess
 import sys
 from pathlib import Path
 
-import install
-from kit import binary, checks, commands, environments, machine
+import pytest
+
+from clients import install
+from kafka_tools.side import java
+from kafka_tools.step import TOOLS
+from kit import commands
 from kit.cluster import NODES, Cluster
 from kit.numbered_lines import NumberedLines
 from kit.operations import get, samples, total
 from kit.waiting import until
-from side import java
-from step import TOOLS
+from suite import needs
+
+pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS)]
 
 LIBRDKAFKA = Path(__file__).resolve().parent / "librdkafka_reader.py"
 TOPIC = "orders"
@@ -35,7 +40,7 @@ def consumers(cluster, rack):
     """Their commands by name; each prints one record a line, as soon as it has it."""
     console = [*java("256m"), TOOLS["console-consumer"], "--bootstrap-server", cluster.address]
     console += ["--topic", TOPIC, "--partition", "0", "--offset", "earliest"]
-    python = [environments.TESTS.install(), LIBRDKAFKA]
+    python = [sys.executable, LIBRDKAFKA]
     ours = [cluster.binary, "consume", TOPIC, "-b", cluster.address, "--from-beginning"]
     return {
         "librdkafka": [*python, cluster.address, TOPIC, rack],
@@ -106,7 +111,7 @@ def wait_until_whole(cluster):
     until(is_whole, "all replicas are in sync", LIMIT_S)
 
 
-def check_loss(cluster, load, readers, node, what):
+def check_loss(cluster, load, readers, node):
     """A node is killed; everybody goes on without it, and it comes back."""
     cluster[node].kill()
     written = load.lines
@@ -114,7 +119,6 @@ def check_loss(cluster, load, readers, node, what):
         reader.wait_for(written + LINES)
     cluster.start_again([node])
     wait_until_whole(cluster)
-    print(f"  {what} killed and back: every consumer went on")
 
 
 def check(cluster, directory):
@@ -140,28 +144,17 @@ def check(cluster, directory):
             of_all, as_follower = sent(one)
             is_right = of_all == as_follower and (as_follower > 0) == (node == follower)
             assert is_right, f"node {node} sent {of_all} bytes, {as_follower} of them as a follower"
-        print(f"  node {leader} leads, and node {follower} alone served {len(readers)} consumers")
         with load:
-            check_loss(cluster, load, readers, follower, "their replica")
+            check_loss(cluster, load, readers, follower)
             until(lambda: sent(cluster[follower])[1] > 0, "consumers come back to it", LIMIT_S)
-            check_loss(cluster, load, readers, leader_of(cluster), "the leader")
+            check_loss(cluster, load, readers, leader_of(cluster))
         for reader in readers:
             reader.wait_for(load.lines)
             reader.check()
             assert len(reader.numbers()) == load.lines, f"{reader.name} read more than there is"
-    print(f"  {load.lines} records, each read once and in order by every consumer")
 
 
-def main():
-    words = checks.parser(__doc__)
-    binary.add_option(words)
-    args = words.parse_args()
-    install.install(["tools"])
-    with machine.directory("nearest-replica") as directory:
-        with Cluster(args.binary, directory, racks=RACKS) as cluster:
-            check(cluster, directory)
-    print("nearest-replica: passed")
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+def test_nearest_replica(args, directory):
+    install.tools()
+    with Cluster(args.binary, directory, racks=RACKS) as cluster:
+        check(cluster, directory)
