@@ -1,20 +1,17 @@
 """Runs every workload of `highwater bench` for a moment against real brokers.
 
-    scripts/interop/bench-workloads                   Highwater, target/release/highwater
-    scripts/interop/bench-workloads --binary BIN      another build of it
-    scripts/interop/bench-workloads --kafka           Apache Kafka as well, by `apache-kafka`
-
 A workload passes when each of its series has records and no error, when the rate that was asked for
-was sent, and when its report can be written. No figure is judged. Exit code 1 when one failed.
+was sent, and when its report can be written. No figure is judged.
 """
 
 import json
-import tempfile
-from pathlib import Path
 
-import either_broker
+import pytest
+
+from clients import either_broker
 from kit import commands
-from kit.checks import Tally, parser
+
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("bench")]
 
 LIMIT_S = 120
 RATE = 200
@@ -63,28 +60,16 @@ def check(report, expected, directory):
             samples = found[PRODUCE]["latency"]["samples"]
             assert abs(samples - target * one["measured_s"]) <= 100, f"{samples} of {target}/s"
     for name in ("report.html", "report.json"):
-        assert (Path(directory) / name).stat().st_size > 0, f"{name} is empty"
+        assert (directory / name).stat().st_size > 0, f"{name} is empty"
 
 
-def main():
-    words = parser(__doc__)
-    either_broker.add_options(words)
-    options = words.parse_args()
-    tally = Tally("bench-workloads")
-
-    def try_out(bootstrap, arguments, expected):
-        with tempfile.TemporaryDirectory() as directory:
-            report = run(options.binary, bootstrap, arguments, directory)
-            check(report, expected, directory)
-
-    for broker, started in either_broker.chosen(options).items():
-        with started as bootstrap:
-            for name, (arguments, expected) in WORKLOADS.items():
-                failure, _ = tally.attempt(try_out, bootstrap, arguments, expected)
-                told = f"{broker:10} {name}"
-                print(f"FAIL  {told}: {failure}" if failure else f"ok    {told}", flush=True)
-    tally.finish()
+@pytest.fixture(scope="module", params=either_broker.BOTH)
+def bootstrap(request, args):
+    with either_broker.named(request.param, args.binary) as address:
+        yield address
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("workload", WORKLOADS, ids=lambda name: name.replace(" ", "-"))
+def test_bench(args, bootstrap, directory, workload):
+    arguments, expected = WORKLOADS[workload]
+    check(run(args.binary, bootstrap, arguments, directory), expected, directory)

@@ -4,17 +4,19 @@ The numbers are compared with those of confluent-kafka: what a group has committ
 end, and the lag between. Exit codes, JSON and sentences of refusals are part of what is checked.
 """
 
+import contextlib
 import json
 import signal
 import subprocess
-import sys
-import time
 
-from kit import binary, commands, machine
-from kit.checks import FAILURES, parser
-from kit.highwater import Highwater
-from kit.waiting import until
+import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+
+from kit import commands
+from kit.checks import running
+from kit.waiting import until
+
+pytestmark = pytest.mark.middle
 
 TOPIC, PARTITIONS, RECORDS = "orders", 4, 10
 LIMIT_S = 20
@@ -55,9 +57,10 @@ class Command:
         rows = self.json(f"group describe {group} --members")
         return {row["consumer_id"]: {one["partition"] for one in row["assigned"]} for row in rows}
 
-    def end(self):
+    def close(self):
         for process in self.running:
             process.kill()
+            process.wait()
 
 
 def stop(member):
@@ -228,41 +231,20 @@ def broker_away(command, broker):
     stop(member)
 
 
-def run_all(broker, directory):
+def test_group_commands(args, directory):
     """Every step in order: each goes on from what the one before it left."""
-    command, began = Command(broker), time.monotonic()
-    try:
+    with (
+        running(args, sets=["group_initial_rebalance_delay_ms=0"]) as broker,
+        contextlib.closing(Command(broker)) as command,
+    ):
         command.run(f"topic create {TOPIC} --partitions {PARTITIONS}")
         produce(command.bootstrap, RECORDS)
-        for step, *rest in (
-            (without_groups,), (reading_to_the_end,),
-            (a_member_that_printed_nothing_commits_nothing,), (members_come_and_go,),
-            (a_static_member_crashes,), (resets, directory), (deletions,), (broker_away, broker),
-        ):
-            step(command, *rest)
-            took = time.monotonic() - began
-            print(f"  {step.__name__.replace('_', ' ')}: ok, at {took:.1f} s", flush=True)
-    finally:
-        command.end()
 
-
-def main():
-    words = parser(__doc__)
-    binary.add_option(words)
-    args = words.parse_args()
-    sets = ["group_initial_rebalance_delay_ms=0"]
-    with (
-        machine.directory("cli") as directory,
-        Highwater(args.binary, directory / "data", sets=sets) as broker,
-    ):
-        try:
-            run_all(broker, directory)
-        except FAILURES as error:
-            print(broker.output.tail(10), file=sys.stderr)
-            print(f"highwater-cli: FAIL: {error}")
-            sys.exit(1)
-    print("highwater-cli: passed")
-
-
-if __name__ == "__main__":
-    main()
+        without_groups(command)
+        reading_to_the_end(command)
+        a_member_that_printed_nothing_commits_nothing(command)
+        members_come_and_go(command)
+        a_static_member_crashes(command)
+        resets(command, directory)
+        deletions(command)
+        broker_away(command, broker)
