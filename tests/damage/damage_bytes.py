@@ -2,9 +2,11 @@
 
 import struct
 
+import pytest
+
 from damage import damage_base as bases
 from damage import damage_format as disk
-from damage.damage_kinds import NotHere, add, kind
+from damage.damage_kinds import add, kind
 from kit.records import HEADER_BYTES
 
 PLACES = ("sealed", "active")
@@ -232,7 +234,7 @@ def flip_in_busy_tail(damage):
     """The last writes before a kill: the ledger need not know them yet, so they may be cut, with a
     report."""
     if damage.base.variant != "kill":
-        raise NotHere("there was no load")
+        pytest.skip("there was no load")
     partition = damage.base.partition(bases.BUSY)
     segment = partition.active
     batch = damage.rng.choice(segment.batches[-3:])

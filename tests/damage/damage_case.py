@@ -1,18 +1,16 @@
-"""One case from the copy of a base to its verdicts: damage, `log verify`, start, read, scrub, read,
+"""One case from the copy of a base to its verdicts: damage, `log verify`, start, read twice,
 append, stop or kill, start, read, compare the files.
 """
 
 import random
 import re
 import shutil
-import signal
-import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from damage import damage_base as bases
 from damage import damage_format as disk
-from damage.damage_kinds import KINDS, Damage, NotHere
+from damage.damage_kinds import KINDS, Damage
 from damage.damage_reading import READY_AGAIN_S, READY_S, Reader
 from damage.damage_reports import CHANNELS, Reports
 from kit import kafka
@@ -21,11 +19,6 @@ from kit.protocol import Error
 from kit.records import record_batch
 from storage.storage_reader import group_partition
 
-VERDICTS = (
-    "wrong bytes", "wrong offset", "silent gap", "silent loss", "unreported", "unverified",
-    "overreach", "offset reuse", "duplicate", "changed", "verify silent", "crash",
-)
-CASE_S_MAX = 120
 VERIFY_S = 20
 FILE_WORD = re.compile(r"superblock|metadata|marks|topics/|checkpoint")
 REMEDY_WORD = re.compile(r"restore|remove|move|copy|use the|run |repair|start", re.IGNORECASE)
@@ -38,27 +31,22 @@ class Result:
     kind: str
     variant: str
     seed: int
-    done: list = field(default_factory=list)
     violations: list = field(default_factory=list)  # (verdict, text)
-    outcome: str = ""  # served, holes, refused, not here
+    outcome: str = ""  # served, holes, refused
     destroyed: int = 0  # records in damaged batches
     kept_back: int = 0  # undamaged records not served, within the stated reach
     rolled_back: int = 0
-    refused_by_crc: int = 0  # batches a client's CRC had to refuse before the scrub
+    refused_by_crc: int = 0  # batches a client's CRC had to refuse in the first read
     found_by_verify: list = field(default_factory=list)
-    seconds: float = 0.0
 
     def accuse(self, verdict, text):
         if (verdict, text) not in self.violations:
             self.violations.append((verdict, text))
 
-    def verdicts(self):
-        return sorted({verdict for verdict, _ in self.violations})
-
 
 class Case:
-    def __init__(self, binary, base, directory, kind, seed, sets):
-        self.binary, self.base, self.sets = binary, base, sets
+    def __init__(self, binary, base, directory, kind, seed):
+        self.binary, self.base = binary, base
         self.directory = directory
         self.result = Result(kind, base.variant, seed)
         self.damage = Damage(base, directory, kind, seed)
@@ -70,29 +58,16 @@ class Case:
         self.rng = random.Random(seed)
 
     def run(self):
-        began = time.monotonic()
         shutil.copytree(self.base.directory, self.directory)
-        signal.signal(signal.SIGALRM, self.too_long)
-        signal.alarm(CASE_S_MAX)
         try:
             KINDS[self.result.kind](self.damage)
             self.steps()
-        except NotHere as reason:
-            self.result.outcome = f"not here: {reason}"
-        except Exception as error:  # whatever it is, the other cases go on
-            code = self.broker.process.poll() if self.broker else None
-            self.result.accuse("crash", f"{type(error).__name__}: {error} (exit code {code})")
         finally:
-            signal.alarm(0)
+            print(*self.damage.done, self.result, sep="\n")
             if self.broker:
                 self.broker.kill()
             self.damage.close()
-        self.result.done = self.damage.done
-        self.result.seconds = time.monotonic() - began
         return self.result
-
-    def too_long(self, *_):
-        raise TimeoutError(f"the case takes longer than {CASE_S_MAX} s")
 
     def steps(self):
         self.lost = self.damage.destroyed()
@@ -105,7 +80,6 @@ class Case:
             return
         self.not_served = set()
         self.judge(self.read(), first=True)
-        self.scrub()
         self.judge(self.read(), first=False)
         self.report_of_marks()
         self.append()
@@ -142,7 +116,7 @@ class Case:
 
     def start(self):
         try:
-            self.broker = bases.start(self.binary, self.directory, self.sets)
+            self.broker = bases.start(self.binary, self.directory)
             return True
         except RuntimeError as error:
             self.broker = None
@@ -169,9 +143,6 @@ class Case:
                 self.result.accuse("crash", line.strip())
         return reading
 
-    def scrub(self):
-        """Requests a pass of the scrubber and waits for it, where the binary has one."""
-
     def stop(self):
         """A clean stop, or a kill; what was acknowledged since must be there after it."""
         if self.rng.randrange(3) == 0:
@@ -196,7 +167,7 @@ class Case:
             self.judge_commit(group, answer, reports)
 
     def judge_damage_met(self, key, found):
-        """After the scrub a fetch that meets damage answers with an error."""
+        """After the first read, a fetch that meets damage answers with an error."""
         if found.unverified:
             offsets = sorted(found.unverified)[:5]
             self.result.accuse("unverified", f"{key}: bad bytes served at {offsets}")

@@ -22,10 +22,6 @@ REACHES = {
 }
 
 
-class NotHere(Exception):
-    """The kind makes no sense for this base, or cannot be made on this machine."""
-
-
 def kind(name):
     def register(function):
         assert name not in KINDS, name

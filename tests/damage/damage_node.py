@@ -6,10 +6,12 @@ import itertools
 import shutil
 from pathlib import Path
 
+import pytest
+
 from damage import damage_base as bases
 from damage import damage_format as disk
 from damage.damage_bytes import aligned
-from damage.damage_kinds import NotHere, add, kind
+from damage.damage_kinds import add, kind
 
 SUPERBLOCK_COPIES = 4
 COPIES = ("a", "b")
@@ -138,7 +140,7 @@ for _names in (
 def damage_checkpoint(damage, how):
     files = sorted(damage.path("checkpoint").glob("core-*"))
     if not files:
-        raise NotHere("a kill leaves no checkpoint")
+        pytest.skip("a kill leaves no checkpoint")
     if how == "exchanged":
         contents = [file.read_bytes() for file in files]
         for file, content in zip(files, reversed(contents), strict=True):

@@ -10,8 +10,10 @@ import os
 import shutil
 import subprocess
 
+import pytest
+
 from damage import damage_format as disk
-from damage.damage_kinds import NotHere, add
+from damage.damage_kinds import add
 from damage.damage_node import ledgers, written_blocks
 from kit import machine
 
@@ -22,7 +24,7 @@ def run(*words):
     try:
         machine.run(*words)
     except RuntimeError as failure:
-        raise NotHere(failure) from None
+        pytest.skip(str(failure))
 
 
 def mount(image, directory):
@@ -31,8 +33,6 @@ def mount(image, directory):
 
 def into_image(damage):
     """Moves the case's directory into a btrfs image that is mounted in its place."""
-    if os.geteuid() != 0 or not shutil.which("mkfs.btrfs"):
-        raise NotHere("needs root and mkfs.btrfs (Debian: btrfs-progs)")
     image = f"{damage.root}.btrfs"
     aside = damage.root.with_name(damage.root.name + ".aside")
     with open(image, "wb") as file:
@@ -71,7 +71,7 @@ def break_blocks(damage, image, places):
                 file.read(disk.BLOCK)
             except OSError:
                 continue
-            raise NotHere("the kernel gives the block all the same")
+            pytest.skip("the kernel gives the block all the same")
 
 
 def unreadable_in_segment(damage, place, blocks):
