@@ -1,1 +1,1 @@
-"""The rig of `power_cut` and `filesystems`: a drive whose every write is known, and its users."""
+"""The rig for power cuts: a drive whose every write is known, and its users."""

@@ -135,7 +135,7 @@ def tool(name):
         path = os.path.join(directory, name)
         if os.path.exists(path):
             return path
-    raise RuntimeError(f"{name} is missing; scripts/chaos/power_cut --install fetches it")
+    raise RuntimeError(f"{name} is missing; scripts/test installs it")
 
 
 def initial_file_system(kernel, binary, setup, drive_port, nvme_name, settings):

@@ -49,9 +49,6 @@ class Partition:
     def name(self):
         return f"{self.topic}-{self.index}"
 
-    def acknowledged_records(self):
-        return sum(self.batches[number].records for _, number, _ in self.acknowledged)
-
     def new_batch(self, rng):
         number = len(self.batches)
         sizes = rng.choice(((1, 60), (4, 90), (12, 120), (40, 150), (3, 9000)))

@@ -11,7 +11,6 @@ import pickle
 import random
 import shutil
 import tempfile
-import time
 from pathlib import Path
 
 from power_cuts import check, compacted, disks, kernel
@@ -43,11 +42,6 @@ class Setup:
                              + ", ".join(disks.MAKE))
         return Setup(disk, stack or None, filesystem, kvm=kvm)
 
-    def name(self):
-        stack = f"+{self.stack}" if self.stack else ""
-        filesystem = "" if self.filesystem == "ext4" else f"/{self.filesystem}"
-        return self.disk + stack + filesystem
-
 
 @dataclasses.dataclass
 class Recording:
@@ -59,10 +53,6 @@ class Recording:
     end: int
     partitions: list
     facts: dict
-
-    def records(self):
-        """Acknowledged in all."""
-        return sum(partition.acknowledged_records() for partition in self.partitions)
 
 
 class Run:
@@ -162,16 +152,13 @@ class Run:
         moving = self.directory / "moving"
         copy_sparse(recording.base, moving)
         replay = Replay(recording.log, moving)
-        total, told = check.Outcome(), time.monotonic()
-        for done, place in enumerate(moments, 1):
+        total = check.Outcome()
+        for place in moments:
             replay.advance(place)
             image = self.directory / "cut"
             replay.cut(image, rng)
             total.add(self._examine(image, recording, by_identity, place))
             image.unlink()
-            if time.monotonic() - told > 10 or done == cuts:
-                told = time.monotonic()
-                self.say(f"  {done} of {cuts} cuts, {total.lost} records lost")
         replay.close()
         return total
 

@@ -4,7 +4,7 @@ import json
 import subprocess
 from pathlib import Path
 
-from kit import apache_kafka, commands
+from kit import commands
 from kit.apache_kafka import ApacheKafka
 from kit.highwater import Highwater as HighwaterServer
 
@@ -24,9 +24,6 @@ class Highwater:
 
     def __init__(self, binary, cores=2, more_settings=()):
         self.binary, self.cores, self.sets = str(binary), cores, (*SETTINGS, *more_settings)
-
-    def prepare(self):
-        """Nothing to fetch."""
 
     def settings(self):
         return [f"cores={self.cores}", *self.sets]
@@ -71,9 +68,6 @@ class Kafka:
 
     def __init__(self, name, properties=""):
         self.name, self.properties = name, properties
-
-    def prepare(self):
-        apache_kafka.fetch()
 
     def start(self, directory):
         node = ApacheKafka(Path(directory, "kafka"), self.properties)
