@@ -1,1 +1,1 @@
-"""The parts of scripts/chaos/careless."""
+"""A careless client hurts only itself."""

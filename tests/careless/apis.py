@@ -69,7 +69,7 @@ ADMINISTRATIVE = """
     ElectLeaders IncrementalAlterConfigs PurgeBucket UnregisterBroker UpdateFeatures
 """.split()
 
-# These come before there is a user. securing/fairness.py exhausts the places of pending logins.
+# These come before there is a user. tests/security exhausts the places of pending logins.
 LOGGING_IN = ["SaslAuthenticate", "SaslHandshake"]
 
 

@@ -1,7 +1,6 @@
 """Runs one kind of careless client against a new node, beside the bystander."""
 
 import contextlib
-import os
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -126,7 +125,7 @@ def play(chosen: Scenario, stage: Stage, result: Result) -> None:
 
 
 def run(name: str, variant: Variant, binary: Path, wants_rlimit: bool) -> Result:
-    chosen, result, began = SCENARIOS[name], Result(), os.times()
+    chosen, result = SCENARIOS[name], Result()
     with (
         result.checking("the node"), machine.directory("careless") as path,
         memory_limit.enforced(variant.memory_bytes, wants_rlimit) as limit,
@@ -147,12 +146,10 @@ def run(name: str, variant: Variant, binary: Path, wants_rlimit: bool) -> Result
                 time.sleep(1)
             assert node.is_running(), (
                 f"ended with {node.process.returncode} under its {limit.kind} of "
-                f"{variant.memory_bytes >> 20} MiB:\n{node.output.tail(5)}")
+                f"{variant.memory_bytes >> 20} MiB")
             peak = node.resident_bytes_max()
             result.notes.append(f"peak {peak >> 20}, budget {budget >> 20}, "
                                 f"{limit.kind} {variant.memory_bytes >> 20} MiB")
             assert peak <= budget, "its resident memory has exceeded its budget"
 
-    *cpu_s, elapsed_s = (now - then for now, then in zip(os.times(), began, strict=True))
-    result.notes.append(f"{elapsed_s:.0f} s, {sum(cpu_s):.0f} s of CPU")
     return result

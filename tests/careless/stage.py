@@ -39,8 +39,8 @@ class Variant:
     users: int = 1
 
     def __str__(self) -> str:
-        tls = "on" if self.has_tls else "off"
-        return f"--shards {self.shards} --tls {tls} --scale {self.scale} --users {self.users}"
+        transport = "tls" if self.has_tls else "plain"
+        return f"shards{self.shards}-{transport}-scale{self.scale}-users{self.users}"
 
     @property
     def memory_bytes(self) -> int:

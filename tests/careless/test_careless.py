@@ -5,26 +5,25 @@ under a memory limit that the kernel enforces: a cgroup where the test may creat
 RLIMIT_DATA. It has to stay healthy and within its stated budget, and to name the holder.
 Throughout, another user produces, consumes, and starts groups, producers and transactions.
 
-    scripts/chaos/careless           each scenario but Java's, most in one variant
-    scripts/chaos/careless --full    each on one and eight shards, with and without TLS, and with
-                                     ten times the clients, of one user and of ten
-
-Each result has the options that repeat it.
+The middle tier has each scenario but Java's, most in one variant. The full tier has each on one and
+eight shards, with and without TLS, and with ten times the clients, of one user and of ten.
+TEST_RLIMIT=1 creates no cgroup.
 """
 
 import dataclasses
+import os
 import zlib
-from argparse import Namespace
-from concurrent.futures import ProcessPoolExecutor
+
+import pytest
 
 from careless import apis, scenario
-from careless.stage import Variant, large_batch
-from kit import binary, machine
-from kit.checks import Tally, parser, reason
+from careless.stage import Variant
+from kit import machine
+from suite import needs
 
 # Opposite variants are two places apart.
 VARIANTS = (Variant(1, True), Variant(1, False), Variant(8, False), Variant(8, True))
-# The short form runs these variants instead of the one that the name selects.
+# The middle tier runs these variants instead of the one that the name selects.
 SHORT = {
     # The pools of one shard are the easiest to exhaust.
     "frozen_workers": [Variant(1, True)],
@@ -36,61 +35,31 @@ SHORT = {
 JAVA = "stopped_java"
 
 
-def variants(name: str, args: Namespace) -> list[Variant]:
+def cases(name):
     """The name selects the first variant, so that a new scenario does not change the others."""
     at = zlib.crc32(name.encode()) % len(VARIANTS)
     first, second, third, fourth = VARIANTS[at:] + VARIANTS[:at]
     if name == JAVA:
-        chosen = [first, third] if args.full or args.only else []
-    elif args.full:
-        chosen = [first, third, dataclasses.replace(second, scale=10),
-                  dataclasses.replace(fourth, scale=10, users=10)]
-    else:
-        chosen = SHORT.get(name, [first])
+        marks = [pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS)]
+        return [pytest.param(name, variant, marks=marks) for variant in (first, third)]
 
-    given = {"shards": args.shards, "scale": args.scale, "users": args.users,
-             "has_tls": args.tls and args.tls == "on"}
-    given = {key: value for key, value in given.items() if value is not None}
-    return list(dict.fromkeys(dataclasses.replace(variant, **given) for variant in chosen))
+    full = [first, third, dataclasses.replace(second, scale=10),
+            dataclasses.replace(fourth, scale=10, users=10)]
+    tiers = dict.fromkeys(full, pytest.mark.full)
+    tiers |= dict.fromkeys(SHORT.get(name, [first]), pytest.mark.middle)
+    return [pytest.param(name, variant, marks=tier) for variant, tier in tiers.items()]
 
 
-def arguments() -> Namespace:
-    words = parser(__doc__)
-    binary.add_option(words)
-    words.add_argument("--full", action="store_true", help="run the whole matrix")
-    words.add_argument("--only", nargs="+", choices=scenario.SCENARIOS, metavar="SCENARIO",
-                       help="run only some of: %(choices)s")
-    words.add_argument("--shards", type=int, choices=(1, 8), help="of every node")
-    words.add_argument("--tls", choices=("on", "off"), help="for all clients")
-    words.add_argument("--scale", type=int, choices=(1, 10), help="multiplies the careless clients")
-    words.add_argument("--users", type=int, choices=(1, 10), help="the number of careless users")
-    words.add_argument("--rlimit", action="store_true", help="do not create a cgroup")
-    words.add_argument("--jobs", type=int, default=3, help="scenarios at a time (default: 3)")
-    return words.parse_args()
+@pytest.mark.middle
+def test_every_api_is_listed(args):
+    apis.check_every_api_is_listed(args.binary)
 
 
-def main() -> None:
-    args, tally = arguments(), Tally("careless")
+@pytest.mark.parametrize(
+    ("name", "variant"), [case for name in scenario.SCENARIOS for case in cases(name)], ids=str
+)
+def test_careless(args, name, variant):
     machine.raise_open_files(16_000)
-    failure, _ = tally.attempt(apis.check_every_api_is_listed, args.binary)
-    print(f"FAIL {reason(failure)}" if failure else "ok   every API is listed", flush=True)
-
-    # Its checksum takes a while, and the workers inherit it.
-    large_batch()
-    with ProcessPoolExecutor(args.jobs) as pool:
-        runs = {
-            (name, variant): pool.submit(scenario.run, name, variant, args.binary, args.rlimit)
-            for name in args.only or scenario.SCENARIOS for variant in variants(name, args)}
-        try:
-            for (name, variant), future in runs.items():
-                result = future.result()
-                tally.count(not result.faults)
-                print(f"{'FAIL' if result.faults else 'ok  '} --only {name} {variant}",
-                      "; ".join(result.notes), *result.faults, sep="\n       ", flush=True)
-        finally:
-            pool.shutdown(cancel_futures=True)
-    tally.finish()
-
-
-if __name__ == "__main__":
-    main()
+    result = scenario.run(name, variant, args.binary, bool(os.environ.get("TEST_RLIMIT")))
+    print("; ".join(result.notes))
+    assert not result.faults, "\n".join(result.faults)

@@ -1,1 +1,1 @@
-"""The parts of `scripts/chaos/soak`."""
+"""The soak and the floods: three small nodes under client churn."""

@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kit import groups, kafka
-from kit.checks import FAILURES
 from kit.cluster import Cluster
 from kit.connection import Connection
 from kit.consumer_protocol import Heartbeat, heartbeat_body
@@ -228,19 +227,12 @@ def fullest_limits(metrics: dict[str, float]) -> str:
     return ", ".join(f"{name} {it:.0%}" for name, it in shares.items() if it >= 0.5) or "none"
 
 
-def run(binary: Path, output: Path, name: str, seconds: int) -> list[str]:
+def run(binary: Path, name: str, seconds: int) -> list[str]:
     """Returns the failures."""
-    failures = []
-    log = output / f"{name}.log"
-    try:
-        with site.small_cluster(binary, DISKS_MIB, SETTINGS, log) as cluster:
-            site.insist(cluster, "topic", "create", TOPIC, "--if-not-exists", "--partitions", WIDE)
-            failures += phase(cluster, name, seconds, is_restarted=False)
-            cluster.kill()
-            for broker in cluster.nodes.values():
-                site.save_log(broker, log)
-            cluster.start_again(list(cluster.nodes))
-            failures += phase(cluster, name, seconds / 4, is_restarted=True)
-    except FAILURES as error:
-        failures.append(f"{name}: {error}")
-    return failures
+    with site.small_cluster(binary, DISKS_MIB, SETTINGS) as cluster:
+        site.insist(cluster, "topic", "create", TOPIC, "--if-not-exists", "--partitions", WIDE)
+        failures = phase(cluster, name, seconds, is_restarted=False)
+
+        cluster.kill()
+        cluster.start_again(list(cluster.nodes))
+        return failures + phase(cluster, name, seconds / 4, is_restarted=True)

@@ -49,9 +49,8 @@ def settings(retention_s: int) -> list[str]:
 
 def soak(binary: Path, output: Path, seconds: int) -> None:
     retention_s = 180 if seconds >= FLAT_FROM_S else 60
-    log = output / "nodes.log"
     BUCKET.mkdir()
-    with site.small_cluster(binary, DISKS_MIB, settings(retention_s), log) as cluster:
+    with site.small_cluster(binary, DISKS_MIB, settings(retention_s)) as cluster:
         create_topics(cluster, retention_s)
         budgets = {
             "memory": [site.memory_budget_mib(it) for it in cluster.nodes.values()],
@@ -159,11 +158,7 @@ class Soak:
                 if not broker.is_running():
                     self.ledger.violate(f"node {node} exited", broker.output.tail(5))
                     with self.step("a start"):
-                        self.start_again(node)
-
-    def start_again(self, node: int) -> None:
-        site.save_log(self.cluster[node], self.output / "nodes.log")
-        self.cluster[node].start_again()
+                        broker.start_again()
 
     def disturb(self, action: str, node: int) -> None:
         samples.save(self.output, samples.Event(self.now_s(), action))
@@ -176,7 +171,7 @@ class Soak:
             broker = self.cluster[node]
             samples.save(self.output, samples.measure(self.now_s(), node, broker))
             (broker.kill if action == "kill" else broker.stop)()
-            self.start_again(node)
+            broker.start_again()
         site.insist(self.cluster, "cluster", "status")
 
     def check_bucket(self) -> None:

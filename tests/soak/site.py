@@ -3,11 +3,10 @@
 import contextlib
 import os
 import shutil
-import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from kit import commands, machine, operations
+from kit import commands, hosts, machine, operations
 from kit.cluster import Cluster, loopback_places
 from kit.highwater import Highwater
 from kit.machine import run
@@ -17,7 +16,6 @@ MIB = 1 << 20
 MEMORY_MIB = 256
 DESCRIPTORS = 4096
 WAIT_S = 120
-MARKER = "IN_SOAK_NAMESPACES"
 SCRATCH = Path("/run")
 SETTINGS = (
     "pin_cores=false", "auto_create_topics=false", "group_initial_rebalance_delay_ms=0",
@@ -28,14 +26,11 @@ SETTINGS = (
 
 
 def isolate(binary: Path) -> Path:
-    """Restarts the program in namespaces that end with it, and with them all nodes and mounts.
+    """Sets up the test's private network and mounts.
 
     Returns a copy of the binary, which a build during the run cannot replace.
     """
-    if MARKER not in os.environ:
-        flags = ["--net", "--pid", "--mount-proc", "--kill-child"]
-        words = ["unshare", *flags, sys.executable, *sys.argv]
-        os.execvpe("unshare", words, os.environ | {MARKER: "1"})
+    assert hosts.MARKER in os.environ, "this hides /run and /proc/meminfo"
     run("ip", "link", "set", "lo", "up")
     run("mount", "-t", "tmpfs", "none", SCRATCH)
     # Nodes fit their budget to this. Nothing enforces it, so that an excess can be measured.
@@ -46,9 +41,9 @@ def isolate(binary: Path) -> Path:
 
 @contextlib.contextmanager
 def small_cluster(
-    binary: Path, disks_mib: Sequence[int], settings: Sequence[str], log: Path
+    binary: Path, disks_mib: Sequence[int], settings: Sequence[str]
 ) -> Iterator[Cluster]:
-    """At the end the nodes are killed, and their last lines are appended to `log`."""
+    """At the end the nodes are killed."""
     with contextlib.ExitStack() as stack:
         for node, size in enumerate(disks_mib, 1):
             disk = SCRATCH / str(node)
@@ -60,14 +55,7 @@ def small_cluster(
             place.prefix = ("prlimit", f"--nofile={DESCRIPTORS}")
         cluster = Cluster(binary, SCRATCH, sets=[*SETTINGS, *settings], places=places)
         stack.callback(cluster.kill)
-        for broker in cluster.nodes.values():
-            stack.callback(save_log, broker, log)
         yield cluster
-
-
-def save_log(broker: Highwater, log: Path) -> None:
-    with log.open("a") as file:
-        file.write(f"-- {broker.host}\n{broker.output.tail(broker.LINES_MAX)}")
 
 
 def insist(cluster: Cluster, *words: object) -> None:

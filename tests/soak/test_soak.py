@@ -1,71 +1,62 @@
 """Three small nodes under client churn: nothing is lost, and their resources stay bounded.
 
-    scripts/chaos/soak                  an hour of librdkafka clients, restarts and reassignments
-    scripts/chaos/soak --seconds 120    the short form, which does not judge flatness
-    scripts/chaos/soak --flood all      each kind of churn at full speed, then a restart
-    scripts/chaos/soak --judge DIR      judges the samples of a run, also an unfinished one
-    scripts/chaos/soak --judge DIR --report     also updates docs/guarantees.md and its plot
+docs/guarantees.md has the criteria. The samples and their plot go to target/soak.
 
-A run needs root, for its own network, mounts and process ids. docs/guarantees.md has the criteria.
+    TEST_SOAK_SECONDS     120 by default, which is too short to judge flatness; 3600 for a release
+    TEST_SOAK_REPORT=1    updates docs/guarantees.md and its plot
+    TEST_FLOOD_SECONDS    the longest duration of each flood, 15 by default
 """
 
 import faulthandler
-import sys
-import tempfile
-from pathlib import Path
+import os
 
-from kit import binary, checks, pages
+import pytest
+
+from kit import binary, pages
 from soak import flood, plot, run, samples, site, verdict
+from suite import needs
 
+SOAK_S = int(os.environ.get("TEST_SOAK_SECONDS") or 120)
+FLOOD_S = int(os.environ.get("TEST_FLOOD_SECONDS") or 15)
 # Beyond its duration, for startup and the last checks. Then a run prints its stacks and fails.
 GRACE_S = 480
+# The nodes end with the test's process, however that ends.
+PRIVATE_PROCESSES = needs.Wrapper(("unshare", "--pid", "--mount-proc", "--kill-child"))
+
+# Both tests require a rate, so they run alone.
+pytestmark = [
+    pytest.mark.full, pytest.mark.alone,
+    pytest.mark.needs(needs.ROOT_USER, needs.PRIVATE_NETWORK, PRIVATE_PROCESSES),
+]
 
 
-def main() -> list[str]:
-    """Returns the failures."""
-    parser = checks.parser(__doc__)
-    parser.add_argument("--binary", type=Path, default=binary.target_dir() / "release/highwater")
-    parser.add_argument("--seconds", type=int, help="default: 3600, or at most 120 for each flood")
-    parser.add_argument("--output", type=Path, metavar="DIR", help="for samples, plot and logs")
-    mode = parser.add_mutually_exclusive_group()
-    mode.add_argument("--flood", choices=["all", *flood.KINDS])
-    mode.add_argument("--judge", type=Path, metavar="DIR")
-    parser.add_argument("--report", action="store_true", help="update docs/guarantees.md")
-    args = parser.parse_args()
-    if args.judge:
-        return judge(args.judge, args.report)
-    if not args.binary.is_file():
-        parser.error(f"there is no {args.binary}; `cargo build --release` makes one")
-    program = site.isolate(args.binary)
-    output = args.output or Path(tempfile.mkdtemp(prefix="highwater-soak-"))
+@pytest.mark.timeout(0)
+def test_churn(args, capfd):
+    """librdkafka clients, restarts and reassignments."""
+    output = binary.target_dir() / "soak"
     output.mkdir(parents=True, exist_ok=True)
-    print(f"output in {output}", flush=True)
-    if args.flood:
-        failures = []
-        for kind in flood.KINDS if args.flood == "all" else [args.flood]:
-            faulthandler.dump_traceback_later((args.seconds or 120) + GRACE_S, exit=True)
-            failures += flood.run(program, output, kind, args.seconds or 120)
-        return failures
-    faulthandler.dump_traceback_later((args.seconds or 3600) + GRACE_S, exit=True)
-    run.soak(program, output, args.seconds or 3600)
-    return judge(output, args.report)
 
+    # A client that holds Python's lock would stop pytest's time limit too.
+    with capfd.disabled():
+        faulthandler.dump_traceback_later(SOAK_S + GRACE_S, exit=True)
+        run.soak(site.isolate(args.binary), output, SOAK_S)
 
-def judge(output: Path, updates_manual: bool) -> list[str]:
     recording = samples.load(output)
-    summary = verdict.summary(recording)
-    picture = plot.svg(recording)
+    summary, picture = verdict.summary(recording), plot.svg(recording)
     print(summary)
     (output / "soak.svg").write_text(picture)
-    if updates_manual:
+    if os.environ.get("TEST_SOAK_REPORT"):
         page = binary.ROOT / "docs/guarantees.md"
         results = f"{summary}\n\n![Resources of the three nodes over time](soak.svg)"
         page.write_text(pages.with_parts(page.read_text(), {"soak results": results}))
         page.with_name("soak.svg").write_text(picture)
-    return verdict.failures(recording)
+
+    failures = verdict.failures(recording)
+    assert not failures, "\n".join(failures)
 
 
-if __name__ == "__main__":
-    failed = main()
-    print(*(f"FAIL: {it}" for it in failed), f"soak: {'FAILED' if failed else 'passed'}", sep="\n")
-    sys.exit(bool(failed))
+@pytest.mark.timeout(FLOOD_S + GRACE_S)
+@pytest.mark.parametrize("kind", flood.KINDS)
+def test_floods(args, kind):
+    failures = flood.run(site.isolate(args.binary), kind, FLOOD_S)
+    assert not failures, "\n".join(failures)

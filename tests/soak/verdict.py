@@ -75,7 +75,8 @@ def summary(recording: Recording) -> str:
     result = "FAILED" if failures(recording) else "passed"
     if plan.seconds < FLAT_FROM_S:
         result += " (too short to judge flatness)"
-    text = f"`scripts/chaos/soak --seconds {plan.seconds}` with {plan.version}: {result}."
+    command = f"TEST_SOAK_SECONDS={plan.seconds} scripts/test --full --only churn"
+    text = f"`{command}` with {plan.version}: {result}."
     if outcome:
         text += f"\n{outcome.acknowledged:,} records acknowledged, {outcome.aborted:,} aborted."
     for title, counts in (
