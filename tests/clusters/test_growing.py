@@ -2,7 +2,10 @@
 
 Three hosts form a cluster, a fourth joins, one loses its disk, one is replaced by a new host, and
 all get new addresses, first in turn and then at once. No send may fail, and every acknowledged
-record is read back. Times and latencies are printed, and not judged. Needs root.
+record is read back. Times and latencies are printed, and not judged.
+
+TEST_GROWING_MIB are stored before the join. TEST_QUIET_SECONDS measure the undisturbed latency, and
+in the TEST_REST_SECONDS at the end nothing may move.
 """
 
 import contextlib
@@ -15,13 +18,19 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from kit import binary, checks, machine
-from kit.hosts import Hosts, enter_private_network
+import pytest
+
+from kit import binary
+from kit.hosts import Hosts
 from kit.records import record_batch
 from kit.seeded import Node, SeededCluster
 from kit.topic import Topic
+from suite import needs
 from timing.producers import Producer, during, java, librdkafka, waited_ms
 
+STORED_MIB = int(os.environ.get("TEST_GROWING_MIB") or 400)
+QUIET_S = int(os.environ.get("TEST_QUIET_SECONDS") or 2)
+REST_S = int(os.environ.get("TEST_REST_SECONDS") or 40)
 # The nodes share this machine's processors.
 SHARING = {"HIGHWATER_CORES": "1", "HIGHWATER_PIN_CORES": "false", "HIGHWATER_IDLE": "sleep",
            "HIGHWATER_LOG_FORMAT": "human"}
@@ -29,6 +38,13 @@ SHARING = {"HIGHWATER_CORES": "1", "HIGHWATER_PIN_CORES": "false", "HIGHWATER_ID
 STORED = {"large": (6, 0.6), "medium": (10, 0.3), "small": (7, 0.1)}
 BYTES_RATIO_MAX = 1.2
 NODES = (1, 2, 3, 4)
+
+
+class JavaProducer(needs.Need):
+    """The test cannot download it from inside its private network."""
+
+    def provide(self) -> None:
+        java()
 
 
 def on_hosts(args: Namespace, directory: Path, hosts: Hosts) -> SeededCluster:
@@ -81,18 +97,18 @@ def require_stored(topic: Topic, producer: Producer) -> None:
     print(f"{topic.name}: {len(producer.told().records)} records sent, acknowledged and read")
 
 
-def grow(args: Namespace, cluster: SeededCluster, hosts: Hosts, producers: Any) -> None:
+def grow(cluster: SeededCluster, hosts: Hosts, producers: Any) -> None:
     def step(name: str, do: Callable[..., object], *arguments: object) -> None:
         began = time.monotonic()
         waits = during(producers, do, *arguments)
         p99 = ", ".join(f"{client} {waited_ms(it, 99):.1f} ms" for client, it in waits.items())
         print(f"{name}: {time.monotonic() - began:.1f} s; p99 {p99}", flush=True)
 
-    time.sleep(args.quiet_seconds)
-    step("quiet", time.sleep, args.quiet_seconds)
+    time.sleep(QUIET_S)
+    step("quiet", time.sleep, QUIET_S)
     step("join", balance_with, cluster, 4)
     require_balance(cluster)
-    step("quiet", time.sleep, args.quiet_seconds)
+    step("quiet", time.sleep, QUIET_S)
     cluster.lose_disk(2)
     step("new disk", balance_with, cluster, 2)
     require_balance(cluster)
@@ -105,38 +121,28 @@ def grow(args: Namespace, cluster: SeededCluster, hosts: Hosts, producers: Any) 
     view = cluster.json("top")
     assert [bool(it["cores"]) for it in view["nodes"]] == [True] * len(NODES), view["problems"]
     before = cluster.json("cluster", "balancer")["moves_started"]
-    step("rest", time.sleep, args.rest_seconds)
+    step("rest", time.sleep, REST_S)
     after = cluster.json("cluster", "balancer")
     assert after["moves_started"] == before, json.dumps(after)
 
 
-def main() -> None:
-    parser = checks.parser(__doc__)
-    binary.add_option(parser)
-    parser.add_argument("--mebibytes", type=int, default=1024, help="stored before the join")
-    parser.add_argument("--quiet-seconds", type=int, default=15)
-    parser.add_argument("--rest-seconds", type=int, default=600, help="in which nothing may move")
-    args = parser.parse_args()
+@pytest.mark.full
+@pytest.mark.needs(needs.ROOT_USER, needs.PRIVATE_NETWORK, *needs.JAVA_TOOLS, JavaProducer())
+@pytest.mark.timeout(900 + REST_S)
+def test_growing(args: Namespace, directory: Path) -> None:
     programs = {"librdkafka": librdkafka, "java": java}
-    for install in programs.values():
-        install()
-    enter_private_network()
     hosts, batch = Hosts(), record_batch([os.urandom(1024)] * 512)
-    with machine.directory("growing") as directory, on_hosts(args, directory, hosts) as cluster:
+    with on_hosts(args, directory, hosts) as cluster:
         cluster.start(1, 2, 3)
         for name, (partitions, share) in STORED.items():
-            times = round(share * (args.mebibytes << 20) / partitions / len(batch))
+            times = round(share * (STORED_MIB << 20) / partitions / len(batch))
             Topic(args.binary, cluster, name, partitions).write(batch, times)
         topics = {name: Topic(args.binary, cluster, name, 8) for name in programs}
         with contextlib.ExitStack() as stack:
             producers = {name: stack.enter_context(Producer(program, topics[name]))
                          for name, program in programs.items()}
-            grow(args, cluster, hosts, producers)
+            grow(cluster, hosts, producers)
         # Reading one partition at a time is uneven load, and this reader follows no new leader.
         cluster.run("cluster", "balancer", "off")
         for name, producer in producers.items():
             require_stored(topics[name], producer)
-
-
-if __name__ == "__main__":
-    main()

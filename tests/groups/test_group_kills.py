@@ -12,28 +12,26 @@ have read. After each kill the broker is started again on the same directory. Ch
   - within one assignment offsets have no gap, and every record is what was produced at its offset
   - at the end every group has been given every acknowledged record
 
-With --bootstrap it runs against a broker that runs already and kills nothing: the same churn and
-the same checks, to compare with another broker. confluent-kafka comes from scripts/interop.
+TEST_GROUP_KILLS is the number of kills.
 """
 
 import faulthandler
-import os
 import random
-import sys
 import time
 
-from kit import binary, kafka, machine
-from kit.checks import parser
-from kit.connection import Connection
-from kit.highwater import Highwater
-from groups.group_members import Group, Numbers
-from groups.group_promises import (
-    check_commits,
-    wait_for_all_records,
-    wait_until_stable,
-)
+import pytest
 
-CYCLE_LIMIT_S = 180
+from groups.group_members import Group, Numbers
+from groups.group_promises import check_commits, wait_for_all_records, wait_until_stable
+from kit import kafka, machine
+from kit.checks import running
+from suite import needs
+
+# After a failure, members may be in the middle of a call. They end with the process.
+pytestmark = [pytest.mark.middle, pytest.mark.needs(needs.OWN_PROCESS)]
+
+PARTITIONS, MEMBERS_MAX = 4, 3
+STORM_S_MAX, CYCLE_LIMIT_S = 3, 180
 
 
 def storm(rng, groups, seconds):
@@ -44,104 +42,44 @@ def storm(rng, groups, seconds):
         time.sleep(rng.uniform(0.02, 0.25))
 
 
-class Foreign:
-    """Stands for a broker that is not ours: it can be neither killed nor stopped."""
-
-    def __init__(self, address):
-        self.address = address
-
-    def kill(self):
-        pass
-
-    stop = start_again = kill
-
-
-def run(args, rng, broker):
-    topic, address = f"kill9-groups-{args.seed}", broker.address
-    with Connection.to(address) as connection:
-        kafka.create_topic(connection, topic, args.partitions)
-    numbers = Numbers(address, topic, args.partitions)
+def run(rng, broker, cycles):
+    topic, address = "numbers", broker.address
+    with broker.connect() as connection:
+        kafka.create_topic(connection, topic, PARTITIONS)
+    numbers = Numbers(address, topic, PARTITIONS)
     groups = [
-        Group(f"{topic}-{kind}", kind, address, topic, args.partitions, args.members, numbers)
+        Group(f"{topic}-{kind}", kind, address, topic, PARTITIONS, MEMBERS_MAX, numbers)
         for kind in ("eager", "cooperative", "static")
     ]
-    for cycle in range(1, args.cycles + 1):
-        # A client that holds Python's lock would stop everything, this script included.
+
+    for _ in range(cycles):
+        # A client that holds Python's lock would stop everything, pytest's time limit included.
         faulthandler.dump_traceback_later(CYCLE_LIMIT_S, exit=True)
-        storm(rng, groups, rng.uniform(0.2, args.storm_ms_max / 1000))
+        storm(rng, groups, rng.uniform(0.2, STORM_S_MAX))
         broker.kill()
         broker.start_again()
-        commits = sum(check_commits(address, group, topic) for group in groups)
-        slowest = max(wait_until_stable(address, group) for group in groups)
+
+        for group in groups:
+            check_commits(address, group, topic)
+        for group in groups:
+            wait_until_stable(address, group)
         for group in groups:
             group.raise_failure()
         numbers.raise_failure()
-        print(
-            f"  cycle {cycle}: {commits} committed partitions there, stable after "
-            f"{slowest:.1f} s, {sum(numbers.acknowledged())} records acknowledged",
-            flush=True,
-        )
-    faulthandler.cancel_dump_traceback_later()
+
+    faulthandler.dump_traceback_later(CYCLE_LIMIT_S, exit=True)
     numbers.stop()
     wait_for_all_records(groups, numbers)
     for group in groups:
         group.stop()
         check_commits(address, group, topic)
         group.raise_failure()
-    broker.stop()
-    return groups, sum(numbers.acknowledged())
 
 
-def arguments():
-    words = parser(__doc__)
-    target = words.add_mutually_exclusive_group(required=True)
-    target.add_argument(
-        "--binary", type=binary.existing, metavar="PATH", help="the highwater binary"
-    )
-    target.add_argument("--bootstrap", metavar="HOST:PORT", help="a broker that runs already")
-    words.add_argument("--cycles", type=int, default=40, help="kills (default 40)")
-    words.add_argument("--cores", type=int, default=2)
-    words.add_argument("--partitions", type=int, default=4)
-    words.add_argument("--members", type=int, default=3, help="most members of a group")
-    words.add_argument("--seed", type=int, default=int(time.time()))
-    words.add_argument("--storm-ms-max", type=int, default=3000, help="longest churn before a kill")
-    words.add_argument("--set", action="append", default=[], help="broker setting KEY=VALUE")
-    words.add_argument("--keep", action="store_true", help="keep the data directory")
-    return words.parse_args()
-
-
-def tested(args, broker):
-    """What came of a run; a failure ends the program at once."""
-    try:
-        return run(args, random.Random(args.seed), broker)
-    except BaseException as error:
-        kept = ""
-        if isinstance(broker, Highwater):
-            print(broker.output.tail(30), file=sys.stderr)
-            kept = f"; data kept in {broker.data_dir}"
-        broker.kill()
-        print(f"kill9_groups: FAILED with seed {args.seed}: {error}{kept}", file=sys.stderr)
-        # Members may be in the middle of a call; nothing here is worth waiting for them.
-        os._exit(1)
-
-
-def main():
-    args = arguments()
-    print(f"kill9_groups: {args.cycles} cycles, seed {args.seed}", flush=True)
-    if args.bootstrap:
-        groups, records = tested(args, Foreign(args.bootstrap))
-    else:
-        with machine.directory("kill9-groups", keep=args.keep, keep_failed=True) as data_dir:
-            broker = Highwater(args.binary, data_dir, cores=args.cores, sets=args.set)
-            groups, records = tested(args, broker)
-    kills = 0 if args.bootstrap else args.cycles
-    print(
-        f"kill9_groups: {kills} kills, {records} records to {len(groups)} groups, "
-        f"{sum(g.commits for g in groups)} commits acknowledged, "
-        f"{sum(g.assignments for g in groups)} assignments, "
-        f"{sum(g.repeated for g in groups)} records repeated; no commit lost, none skipped"
-    )
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.timeout(0)
+def test_group_kills(args, size, capfd):
+    # Captured output would be lost when a cycle's limit ends the process.
+    with capfd.disabled(), machine.directory("group-kills", keep_failed=True) as data_dir:
+        print(f"a failure keeps {data_dir}")
+        with running(args, data_dir) as broker:
+            run(random.Random(args.seed), broker, size("TEST_GROUP_KILLS", 3, 12))

@@ -4,7 +4,7 @@
   started again, and every offset that was acknowledged is still there. Prints memory per group.
 
   many members: they join, share one generation, heartbeat, half of them leave, the others share the
-  next one. Other groups commit and read meanwhile; prints how long each of that takes.
+  next one. Other groups commit and read meanwhile; prints their longest wait.
 
   bounds: one member, or group, more than configured is refused with an error of its own.
 """
@@ -13,13 +13,17 @@ import asyncio
 import random
 import time
 
-from kit import binary, groups, kafka, machine
-from kit.checks import Tally, parser
+import pytest
+
+from kit import groups, kafka, machine
 from kit.group_member import HEARTBEAT_S, Member, Refused
 from kit.highwater import Highwater
 from kit.protocol import COORDINATOR_NOT_READY, Api, Error
 from kit.waiting import until
 
+pytestmark = pytest.mark.full
+
+GROUPS, MEMBERS = 100_000, 2_000
 TOPIC, PARTITIONS = "load", 4
 # Requests sent ahead of their answers on one connection.
 PIPELINE = 200
@@ -105,18 +109,6 @@ def read_all(connection, numbers):
     until_loaded(connection, Api.OFFSET_FETCH, version, body, answered, numbers)
 
 
-class Clock:
-    """Prints what a step took."""
-
-    def __init__(self):
-        self.last = time.monotonic()
-
-    def say(self, what):
-        now = time.monotonic()
-        print(f"    {what}: {now - self.last:.1f} s", flush=True)
-        self.last = now
-
-
 def resident_mb(broker):
     return broker.resident_bytes() / (1 << 20)
 
@@ -130,33 +122,31 @@ def create(connection):
     )
 
 
-def many_groups(args, directory):
-    count = args.groups
-    print(f"  {count} groups", flush=True)
+def test_many_groups(args, directory):
     with Highwater(args.binary, directory) as broker:
-        connection, clock = broker.connect(LIMIT_S), Clock()
+        connection = broker.connect(LIMIT_S)
         create(connection)
         before = resident_mb(broker)
-        refused = commit_all(connection, range(count))
+        refused = commit_all(connection, range(GROUPS))
         assert not refused, f"commits refused: {sorted(refused.items())[:5]}"
-        clock.say("an offset committed by each")
+
         after = resident_mb(broker)
-        each = (after - before) * 1024 * 1024 / count
+        each = (after - before) * 1024 * 1024 / GROUPS
         print(f"    memory {before:.0f} MB, then {after:.0f} MB: {each:.0f} bytes a group")
         listed = groups.list_groups(connection)
-        assert listed == {name_of(n) for n in range(count)}, f"{len(listed)} groups are listed"
-        clock.say("all of them listed")
-        for number in random.sample(range(count), min(count, 1000)):
+        assert listed == {name_of(n) for n in range(GROUPS)}, f"{len(listed)} groups are listed"
+
+        for number in random.sample(range(GROUPS), 1000):
             found = groups.describe_group(connection, name_of(number))
             assert found == (0, "Empty", 0), f"{name_of(number)} is {found}"
-        clock.say("1000 of them described")
+
         broker.kill()
         broker.start_again()
-        clock.say("killed and started again")
+
         connection = broker.connect(LIMIT_S)
-        read_all(connection, range(count))
-        clock.say("every offset read back")
-        assert len(groups.list_groups(connection)) == count
+        read_all(connection, range(GROUPS))
+
+        assert len(groups.list_groups(connection)) == GROUPS
         print(f"    memory after the restart: {resident_mb(broker):.0f} MB", flush=True)
 
 
@@ -198,21 +188,19 @@ async def settled(members, tasks):
         await asyncio.sleep(0.05)
 
 
-async def crowd(args, broker):
-    clock = Clock()
-    members = [Member("127.0.0.1", broker.port, "crowd") for _ in range(args.members)]
+async def crowd(broker):
+    members = [Member("127.0.0.1", broker.port, "crowd") for _ in range(MEMBERS)]
     tasks = {member: asyncio.create_task(member.run()) for member in members}
     await settled(members, tasks.values())
-    clock.say(f"{len(members)} members joined, generation {members[0].generation}")
-    before = {member.rebalances for member in members}
+
     await asyncio.sleep(3 * HEARTBEAT_S)
     await settled(members, tasks.values())
-    clock.say(f"heartbeats; each has had {min(before)} to {max(before)} assignments")
+
     half = len(members) // 2
     for member in members[:half]:
         member.leaving.set()
     await asyncio.gather(*(tasks[member] for member in members[:half]))
-    clock.say(f"{half} left")
+
     rest = members[half:]
     connection = broker.connect()
     deadline = time.monotonic() + LIMIT_S
@@ -220,21 +208,19 @@ async def crowd(args, broker):
         assert time.monotonic() < deadline, f"the group is {found}"
         await asyncio.sleep(0.2)
     await settled(rest, [tasks[member] for member in rest])
-    clock.say(f"{len(rest)} share generation {rest[0].generation}")
+
     for member in rest:
         member.leaving.set()
     await asyncio.gather(*(tasks[member] for member in rest))
-    clock.say("all left")
 
 
 async def many_members(args, directory):
-    print(f"  a group of {args.members} members", flush=True)
     with Highwater(args.binary, directory) as broker:
         create(broker.connect(LIMIT_S))
         others, ending = Others(broker), asyncio.Event()
         aside = asyncio.create_task(asyncio.to_thread(others.go, ending))
         try:
-            await crowd(args, broker)
+            await crowd(broker)
         finally:
             ending.set()
             await aside
@@ -246,7 +232,6 @@ async def many_members(args, directory):
 
 
 async def bounds(args, directory):
-    print("  bounds", flush=True)
     sets = ["group_members_max=5", "groups_max=10", "group_initial_rebalance_delay_ms=0"]
     with Highwater(args.binary, directory, cores=1, sets=sets) as broker:
         connection = broker.connect(LIMIT_S)
@@ -260,40 +245,24 @@ async def bounds(args, directory):
         except Refused as refusal:
             assert refusal.code == Error.GROUP_MAX_SIZE_REACHED, str(refusal)
         assert share_one_generation(members), "the refused join disturbed the group"
-        print("    the sixth of five members: GROUP_MAX_SIZE_REACHED", flush=True)
+
         refused = commit_all(connection, range(12))
-        print(f"    commits beyond groups_max: errors {sorted(refused.items())}", flush=True)
         assert len(refused) == 3, f"nine more groups fit, refused were {refused}"
         members[0].leaving.set()
         await tasks[0]
         members[0] = Member("127.0.0.1", broker.port, "small")
         tasks[0] = asyncio.create_task(members[0].run())
         await settled(members, tasks)
-        print("    when one has left, another one is taken", flush=True)
+
         for member in members:
             member.leaving.set()
         await asyncio.gather(*tasks)
 
 
-def main():
-    words = parser(__doc__)
-    binary.add_option(words)
-    words.add_argument("--groups", type=int, default=100_000)
-    words.add_argument("--members", type=int, default=2_000)
-    args = words.parse_args()
+def test_many_members(args, directory):
     machine.raise_open_files(OPEN_FILES)
-    tally = Tally("group_load")
-    for step in (
-        lambda at: asyncio.run(bounds(args, at)),
-        lambda at: asyncio.run(many_members(args, at)),
-        lambda at: many_groups(args, at),
-    ):
-        with machine.directory("groups") as directory:
-            failure, _ = tally.attempt(step, directory)
-            if failure:
-                print(f"    FAIL: {type(failure).__name__} {failure}", flush=True)
-    tally.finish()
+    asyncio.run(many_members(args, directory))
 
 
-if __name__ == "__main__":
-    main()
+def test_bounds(args, directory):
+    asyncio.run(bounds(args, directory))

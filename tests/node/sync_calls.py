@@ -11,8 +11,8 @@ import re
 import tempfile
 from pathlib import Path
 
-from kit import machine
 from kit.highwater import Highwater
+from kit.on_disk import directory_on_disk
 from kit.waiting import until
 
 TRACED = (
@@ -118,10 +118,7 @@ def wait_for_tracer(output, pid):
 def check(binary, work):
     """Runs `work(broker)` with a broker that is traced from start to stop, and holds its calls to
     the rules."""
-    with (
-        machine.directory("sync-calls", where=".") as data_dir,
-        tempfile.TemporaryDirectory() as output,
-    ):
+    with directory_on_disk() as data_dir, tempfile.TemporaryDirectory() as output:
         command = [
             "strace", "-D", "-ff", "-y", "-s", "4096", "-e", f"trace={TRACED}",
             "-o", f"{output}/t", binary,
@@ -145,5 +142,3 @@ def judge(traces, root):
     assert not wrong, "not synced:\n  " + "\n  ".join(wrong[:10])
     assert all(totals.values()), f"the trace shows too little: {totals}"
     assert durable, "no segment was opened with O_DSYNC"
-    seen = ", ".join(f"{count} {what}" for what, count in totals.items())
-    print(f"  syncs: {seen}; {len(durable)} segments opened with O_DSYNC")

@@ -6,24 +6,28 @@ was not acknowledged is sent again with the same sequence numbers. So each parti
 exactly the records 0 to N, each once, each at the offset of its number, and every acknowledged one
 among them: nothing lost, nothing twice, offsets contiguous.
 
-The reader is this script's own protocol code; it shares nothing with the broker. What a kill
+The reader is the tests' own protocol code; it shares nothing with the broker. What a kill
 leaves on disk, and what the clean stop at the end does, `highwater log verify` must find undamaged.
+TEST_KILLS is the number of kills.
 """
 
 import contextlib
 import random
 import select
-import sys
 import time
 
-from kit import binary, kafka, machine
-from kit.checks import parser
+import pytest
+
+from kit import kafka, machine
 from kit.commands import verify_undamaged
 from kit.highwater import Highwater
 from kit.protocol import Api
 from kit.records import batches, record_batch
 
-IN_FLIGHT_MAX = 5
+pytestmark = pytest.mark.default
+
+PARTITIONS, IN_FLIGHT_MAX, BATCH_RECORDS_MAX = 12, 5, 12
+LOAD_S_MAX = 0.3
 TOPIC = "chaos"
 # Notes on files that only save time. A kill may leave one half written or unwritten, and the clean
 # stop that follows need not make it.
@@ -60,7 +64,6 @@ class Load:
     def __init__(self, args, rng, partitions, producer):
         self.args, self.rng, self.partitions = args, rng, partitions
         self.producer_id, self.epoch = producer
-        self.acknowledged_now = 0
 
     def _send(self, connection, pending, partition, base, values):
         batch = record_batch(values, self.producer_id, self.epoch, base)
@@ -71,7 +74,7 @@ class Load:
     def _fill(self, connection, pending):
         for partition in self.partitions:
             while len(partition.unacknowledged) < IN_FLIGHT_MAX:
-                base, count = partition.next_sequence, self.rng.randint(1, self.args.records_max)
+                base, count = partition.next_sequence, self.rng.randint(1, BATCH_RECORDS_MAX)
                 values = [
                     record_value(self.args.seed, partition.index, base + at)
                     for at in range(count)
@@ -90,7 +93,6 @@ class Load:
         assert partition.unacknowledged[0][0] == base
         partition.unacknowledged.pop(0)
         partition.acknowledged = base + len(values)
-        self.acknowledged_now += len(values)
 
     def run(self, broker, seconds):
         """Produces for `seconds`, then kills the broker in the middle of it."""
@@ -99,7 +101,6 @@ class Load:
         for partition in self.partitions:
             for base, values in partition.unacknowledged:
                 self._send(connection, pending, partition, base, values)
-        self.acknowledged_now = 0
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             self._fill(connection, pending)
@@ -148,62 +149,28 @@ def verify(args, broker, partitions, from_start):
     return total
 
 
-def parsed():
-    words = parser(__doc__)
-    binary.add_option(words)
-    words.add_argument("--cycles", type=int, default=20, help="kills (default 20)")
-    words.add_argument("--cores", type=int, default=2)
-    words.add_argument("--partitions", type=int, default=4)
-    words.add_argument("--seed", type=int, default=int(time.time()))
-    words.add_argument("--load-ms-max", type=int, default=300, help="longest load before a kill")
-    words.add_argument("--records-max", type=int, default=12, help="of a batch (default 12)")
-    words.add_argument("--set", action="append", default=[], help="broker setting KEY=VALUE")
-    words.add_argument("--keep", action="store_true", help="keep the data directory")
-    return words.parse_args()
-
-
-def kill_again_and_again(args, data_dir, broker):
-    """All cycles; how many records there are in the end."""
+def kill_again_and_again(args, data_dir, cycles):
     rng = random.Random(args.seed)
-    partitions = [Partition(index) for index in range(args.partitions)]
-    with broker.connect() as connection:
-        kafka.create_topic(connection, TOPIC, args.partitions)
-        load = Load(args, rng, partitions, kafka.init_producer_id(connection))
-    started, replays = time.monotonic(), 0
-    for cycle in range(1, args.cycles + 1):
-        load.run(broker, rng.uniform(0.01, args.load_ms_max / 1000))
-        if cycle % 5 == 0 or cycle == args.cycles:
-            verify_undamaged(args.binary, data_dir)
-        broker.start_again()
-        verify(args, broker, partitions, from_start=False)
-        replays += any("replayed the journal" in line for line in broker.log)
-        if cycle % 10 == 0 or cycle == args.cycles:
-            acknowledged = sum(partition.acknowledged for partition in partitions)
-            seconds = time.monotonic() - started
-            print(f"  cycle {cycle}: {acknowledged} acknowledged, {replays} starts replayed a "
-                  f"journal, {seconds:.0f} s", flush=True)
-    return verify(args, broker, partitions, from_start=True)
+    partitions = [Partition(index) for index in range(PARTITIONS)]
+    with Highwater(args.binary, data_dir) as broker:
+        with broker.connect() as connection:
+            kafka.create_topic(connection, TOPIC, PARTITIONS)
+            load = Load(args, rng, partitions, kafka.init_producer_id(connection))
+
+        for cycle in range(1, cycles + 1):
+            load.run(broker, rng.uniform(0.01, LOAD_S_MAX))
+            if cycle % 5 == 0 or cycle == cycles:
+                verify_undamaged(args.binary, data_dir)
+            broker.start_again()
+            verify(args, broker, partitions, from_start=False)
+        total = verify(args, broker, partitions, from_start=True)
+
+    left = verify_undamaged(args.binary, data_dir)
+    assert not [note for note in left.notes if not is_left_by_kills(note)]
+    assert left.summary["records"] >= total
 
 
-def main():
-    args = parsed()
-    print(f"kill9: {args.cycles} cycles, seed {args.seed}", flush=True)
-    with machine.directory("kill9", keep=args.keep, keep_failed=True) as data_dir:
-        broker = Highwater(args.binary, data_dir, cores=args.cores, sets=args.set)
-        try:
-            total = kill_again_and_again(args, data_dir, broker)
-            broker.stop()
-            left = verify_undamaged(args.binary, data_dir)
-            notes = [one for one in left.notes if not is_left_by_kills(one)]
-            fine = not notes and left.summary["records"] >= total
-            assert fine, f"log verify: {notes or left.summary}"
-        except BaseException:
-            print(f"kill9: FAILED with seed {args.seed}; data kept in {data_dir}", file=sys.stderr)
-            print(broker.output.tail(30), file=sys.stderr)
-            broker.kill()
-            raise
-    print(f"kill9: {args.cycles} kills, {total} records, none lost, none twice, none out of place")
-
-
-if __name__ == "__main__":
-    main()
+def test_kills(args, size):
+    with machine.directory("kills", keep_failed=True) as data_dir:
+        print(f"a failure keeps {data_dir}")
+        kill_again_and_again(args, data_dir, size("TEST_KILLS", 10, 40))

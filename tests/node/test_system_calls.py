@@ -9,17 +9,20 @@ left: segments are opened with O_DIRECT, no write call names them, and yet the r
 import collections
 import contextlib
 import re
-import shutil
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
-from node import sync_calls
-from kit import binary, kafka, machine, waiting
-from kit.checks import parser
+import pytest
+
+from kit import kafka, machine, waiting
 from kit.highwater import Highwater
+from kit.on_disk import directory_on_disk
 from kit.records import HEADER_BYTES, batches, record_batch
+from node import sync_calls
+from suite import needs
+
+pytestmark = [pytest.mark.full, pytest.mark.needs(needs.Package("strace", "strace"), needs.RING)]
 
 TOPIC = "orders"
 PARTITIONS = 2
@@ -55,8 +58,7 @@ def traced(broker, calls):
         seen = ""
         while "attached" not in seen:
             line = strace.stderr.readline()
-            if not line:
-                sys.exit(f"strace cannot attach (is ptrace allowed?): {seen}")
+            assert line, f"strace cannot attach (is ptrace allowed?): {seen}"
             seen += line
         yield
         strace.terminate()
@@ -126,9 +128,6 @@ def check_appends(calls):
     assert not files or max(files.values()) == 1, f"written by {HELPER} more than once: {files}"
     rings = {call.core for call in calls if call.name == "io_uring_enter"}
     assert set(cores.values()) <= rings, f"cores {cores}, rings entered by {rings}"
-    print(f"  appends: {len(direct)} segments opened O_DIRECT, none written by a call of a core")
-    for partition, core in cores.items():
-        print(f"    partition {partition}: by {core} only")
     return cores
 
 
@@ -149,9 +148,6 @@ def fetch_cold(broker, data_dir, cores):
         print(f"  not by files alone yet: {dict(by_file)} of {fetched} bytes by sendfile")
         return False
     check_fetches(calls, sent, cores)
-    for partition, total in fetched.items():
-        print(f"  cold fetches: partition {partition}: {by_file[partition]} of {total} bytes by "
-              f"sendfile, by {cores[partition]} only")
     return True
 
 
@@ -193,18 +189,10 @@ def check_data_paths(args, data_dir):
         waiting.until(lambda: fetch_cold(broker, data_dir, cores), "fetches served by files alone")
 
 
-def main():
-    words = parser(__doc__)
-    binary.add_option(words)
-    args = words.parse_args()
-    if not shutil.which("strace"):
-        sys.exit("strace is missing: apt-get install strace")
-    # On the disk where this was called: memory has no direct I/O.
-    with machine.directory("system-calls", where=".") as data_dir:
+def test_appends_are_direct_and_cold_fetches_use_sendfile(args):
+    with directory_on_disk() as data_dir:
         check_data_paths(args, data_dir)
+
+
+def test_what_system_calls_make_is_synced(args):
     sync_calls.check(args.binary, make_and_fill_a_topic)
-    print("system_calls: as designed")
-
-
-if __name__ == "__main__":
-    main()

@@ -119,13 +119,15 @@ def test_damage_is_a_hole_and_another_number_of_cores_is_none(args, directory):
         assert damage or not refused
 
 
-def a_version_without_journal_opens_what_was_stopped_cleanly(args, data_dir):
+@pytest.mark.full
+@pytest.mark.skipif("HIGHWATER_OLD" not in os.environ, reason="HIGHWATER_OLD names no binary")
+def test_a_version_without_journal_opens_what_was_stopped_cleanly(args, data_dir):
     old = os.environ["HIGHWATER_OLD"]
     with Highwater(old, data_dir) as broker:
         begin(broker)
         broker.kill()
     end = kill_with_journal(args, data_dir)
-    print("   ", refused_start(old, data_dir, "format version 2"))
+    refused_start(old, data_dir, "format version 2")
     for binary in (args.binary, old, args.binary):
         with Highwater(binary, data_dir) as broker:
             assert count_refused(broker, end) == 0

@@ -6,11 +6,14 @@ connection; after that the corrupt batch is a hole and its neighbours are served
 
 import os
 import time
+from argparse import Namespace
 from pathlib import Path
 
-from kit import binary, kafka, machine
-from kit.checks import parser
+import pytest
+
+from kit import kafka, machine
 from kit.highwater import Highwater
+from kit.on_disk import directory_on_disk
 from kit.protocol import Error
 from kit.records import record_batch, whole_batches
 
@@ -90,21 +93,12 @@ def check(broker: Highwater, data_dir: Path) -> None:
         assert holes == [CORRUPT], f"{topic}: holes at {holes}, {closed} connections closed"
         # A second fetch may be under way before the owning core hears of the first failure.
         assert closed <= 2 * is_read_before, f"{topic}: {closed} connections closed"
-        print(f"  {topic}: a hole at offset {CORRUPT}, {closed} connections closed")
 
 
-def main() -> None:
-    words = parser(__doc__)
-    binary.add_option(words)
-    args = words.parse_args()
-    # On the disk where this was called: memory has no direct I/O.
+@pytest.mark.full
+def test_no_corrupt_byte_is_served(args: Namespace) -> None:
     with (
-        machine.directory("running-rot", where=".") as data_dir,
+        directory_on_disk() as data_dir,
         Highwater(args.binary, data_dir, cores=CORES, sets=["tail_cache_mb=16"]) as broker,
     ):
-        check(broker, Path(data_dir))
-    print("running_rot: no corrupt byte was served")
-
-
-if __name__ == "__main__":
-    main()
+        check(broker, data_dir)

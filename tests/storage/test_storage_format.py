@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from kit import commands, groups, kafka, procedures
+from kit import commands, groups, kafka, machine, procedures
 from kit.checks import running
 from kit.cluster import Cluster
 from kit.encoding import string
@@ -34,7 +34,7 @@ from storage.storage_document import DOCUMENT, Content, Difference, put, read_do
 from storage.storage_reader import BLOCK, METADATA, OFFSETS, read_directory
 from tiering.tiered_history import EVENTS, STATES, History
 
-pytestmark = pytest.mark.middle
+pytestmark = [pytest.mark.middle, pytest.mark.xdist_group("storage-format")]
 
 SETS = [
     "first_segment_bytes=65536", "topic.segment.bytes=1048576", "offsets_topic_partitions=2",
@@ -47,16 +47,25 @@ COMMITTED = 40
 START = 5
 METADATA_SNAPSHOT_RECORDS = 10_000
 TOPICS = 1000
-SCRATCH = tempfile.TemporaryDirectory(prefix="highwater-storage-format-")  # gone with the process
 # What no directory here has: logs with holes are left out of checkpoints.
 # A node has to leave for the other.
 NEVER_MET = {"hole", "metadata record 19"}
 FLIPS_OF_A_KIND = 2
+# The names of the fixtures that make a directory and explain its bytes.
+EXPLAINED = []
 
 
+def explains(function):
+    """As a fixture a check runs once, for its own test and for the one that needs all of them."""
+    EXPLAINED.append(function.__name__)
+    return pytest.fixture(scope="module")(function)
+
+
+@pytest.fixture(scope="module")
 def scratch():
-    """A place for a data directory."""
-    return Path(tempfile.mkdtemp(dir=SCRATCH.name)) / "data"
+    """Each call returns a new place for a data directory."""
+    with machine.directory("storage-format") as root:
+        yield lambda: Path(tempfile.mkdtemp(dir=root)) / "data"
 
 
 @functools.cache
@@ -119,32 +128,17 @@ def fill(broker):
     return producer.last, offset
 
 
-def stopped(args):
+@pytest.fixture(scope="module")
+def stopped(args, scratch):
     """A directory after a clean stop, and the last batch in it with its offset."""
-    if "stopped" not in args:
-        data_dir = scratch()
-        with serving(args, data_dir) as broker:
-            last = fill(broker)
-        args.stopped = data_dir, last
-    return args.stopped
+    data_dir = scratch()
+    with serving(args, data_dir) as broker:
+        return data_dir, fill(broker)
 
 
-def copy(data_dir):
-    aside = scratch()
-    shutil.copytree(data_dir, aside)
-    return aside
-
-
-def tell(found):
-    files = ", ".join(f"{count} {kind}" for kind, count in sorted(found.files.items()))
-    codecs = ", ".join(f"{count} {codec}" for codec, count in found.codecs.items())
-    fields = sum(len(one) for one in found.fields.values())
-    print(f"    {fields} fields of {files}; batches: {codecs}")
-
-
-def test_every_byte_after_a_clean_stop_is_explained(args):
-    found = read_directory(stopped(args)[0], document())
-    tell(found)
+@explains
+def after_a_clean_stop(stopped):
+    found = read_directory(stopped[0], document())
     assert set(found.codecs) == set(CODECS), f"batches of {found.codecs}"
     assert found.committed("desk", "trades") == COMMITTED, found.offsets
     names = {name: partitions for name, partitions in found.topics.values()}
@@ -153,8 +147,9 @@ def test_every_byte_after_a_clean_stop_is_explained(args):
     assert not found.leftovers, f"no crash can have left {found.leftovers}"
 
 
-def test_every_byte_after_a_kill_under_load_is_explained(args):
-    data_dir = copy(stopped(args)[0])
+@explains
+def after_a_kill_under_load(args, scratch, stopped):
+    data_dir = shutil.copytree(stopped[0], scratch())
     with Highwater(args.binary, data_dir, sets=[*SETS, *JOURNAL]) as broker:
         connection = broker.connect()
         producer = Producer(connection)
@@ -170,7 +165,6 @@ def test_every_byte_after_a_kill_under_load_is_explained(args):
         connection.receive()
         broker.kill()
     found = read_directory(data_dir, document())
-    tell(found)
     assert not found.is_clean and "checkpoint" not in found.files, found.files
     parts = [part for log in found.segments.values() for part in log.values() if part.header]
     ends = [part.next_offset for part in parts]
@@ -179,10 +173,11 @@ def test_every_byte_after_a_kill_under_load_is_explained(args):
     compare_with_dump(args, data_dir / "journal", found.fields)
     with serving(args, data_dir):
         pass
-    tell(read_directory(data_dir, document()))
+    read_directory(data_dir, document())
 
 
-def test_every_byte_of_a_compacted_topic_is_explained(args):
+@explains
+def a_compacted_topic(args, scratch):
     data_dir = scratch()
     with serving(args, data_dir) as broker:
         command(broker, "topic", "create", "users", "--config", "cleanup.policy=compact")
@@ -190,13 +185,13 @@ def test_every_byte_of_a_compacted_topic_is_explained(args):
             command(broker, "produce", "users", "--key-separator", ":", stdin=lines)
         command(broker, "topic", "compact", "users")
     found = read_directory(data_dir, document())
-    tell(found)
     assert {"compacted segment", "manifest", "compaction times"} <= set(found.files), found.files
     assert found.superblock["format_version"] == 3, found.superblock
     compare_with_dump(args, data_dir, found.fields)
 
 
-def test_every_byte_of_users_acls_and_quotas_is_explained(args):
+@explains
+def users_acls_and_quotas(args, scratch):
     data_dir = scratch()
     with serving(args, data_dir) as broker:
         command(broker, "config", "set", "--all-brokers", "authorization.mode=audit")
@@ -204,24 +199,24 @@ def test_every_byte_of_users_acls_and_quotas_is_explained(args):
         command(broker, "acl", "create", "--user=billing-service", "--operation=read", "--topic=t")
         command(broker, "quota", "set", "--user=billing-service", "producer_byte_rate=1MB")
     found = read_directory(data_dir, document())
-    tell(found)
     assert found.superblock["format_version"] == 3, found.superblock
     with serving(args, data_dir) as broker:
         command(broker, "role", "add", "accounting", "billing-service")
     assert read_directory(data_dir, document()).superblock["format_version"] == 4
 
 
-def test_every_byte_of_an_owner_of_dead_letters_is_explained(args):
+@explains
+def an_owner_of_dead_letters(args, scratch):
     site = setup.new_site(args, scratch().parent)
     with setup.serving(site) as broker:
         site.admin("topic", "create", "dead")
         site.admin("group", "config", "workers", "errors.deadletterqueue.topic.name=dead")
     found = read_directory(broker.data_dir, document())
-    tell(found)
     assert found.superblock["format_version"] == 5, found.superblock
 
 
-def test_every_byte_of_a_restored_node_is_explained(args):
+@explains
+def a_restored_node(args, scratch):
     bucket, data_dir = scratch().parent, scratch()
     sets = [f"tier_url=file://{bucket}", "tier_upload_interval_ms=200", "delete_retention_hours=0"]
     restore = ("cluster", "restore", "--set", sets[0])
@@ -235,11 +230,11 @@ def test_every_byte_of_a_restored_node_is_explained(args):
         # The controller records the purge after it.
         time.sleep(1)
     found = read_directory(data_dir, document())
-    tell(found)
     assert found.superblock["format_version"] == 5, found.superblock
 
 
-def test_every_byte_of_claims_and_attached_topics_is_explained(args):
+@explains
+def claims_and_attached_topics(args, scratch):
     data_dir, backup = scratch(), scratch()
     history = History(scratch())
     sets = [*SETS, *history.sets]
@@ -257,7 +252,7 @@ def test_every_byte_of_claims_and_attached_topics_is_explained(args):
         command(broker, "tier", "attach", EVENTS, "--until=0s", "--prefix=old-")
         command(broker, "tier", "accept-loss", STATES, "--yes")
         command(broker, "tier", "purge", STATES, "--yes")
-    tell(read_directory(backup, document()))
+    read_directory(backup, document())
 
     with running(args, backup, sets=sets) as broker:
         change_metadata_often(broker)
@@ -269,7 +264,8 @@ def test_every_byte_of_claims_and_attached_topics_is_explained(args):
     assert found.superblock["format_version"] == 5, found.superblock
 
 
-def test_every_byte_of_a_mirror_is_explained(args):
+@explains
+def a_mirror(args, scratch):
     data_dir = scratch()
     with running(args, sets=SETS) as source, running(args, data_dir, sets=SETS) as broker:
         command(source, "topic", "create", "trades")
@@ -278,7 +274,6 @@ def test_every_byte_of_a_mirror_is_explained(args):
         mirror.compare("trades")
         mirror.run("delete", "--yes")
     found = read_directory(data_dir, document())
-    tell(found)
     assert found.superblock["format_version"] == 4, found.superblock
 
 
@@ -301,7 +296,8 @@ def check_written_again(found):
     assert begins > METADATA_SNAPSHOT_RECORDS, f"the metadata log begins at {begins}"
 
 
-def test_a_metadata_log_that_was_written_again_is_explained(args):
+@explains
+def a_metadata_log_that_was_written_again(args, scratch):
     """The controller writes the state anew and lets the log begin there."""
     data_dir = scratch()
     with serving(args, data_dir) as broker:
@@ -311,7 +307,6 @@ def test_a_metadata_log_that_was_written_again_is_explained(args):
     with serving(args, data_dir):
         pass
     found = read_directory(data_dir, document())
-    tell(found)
     check_written_again(found)
     assert len(found.topics) == TOPICS, f"{len(found.topics)} topics"
 
@@ -339,7 +334,8 @@ def configure_a_group(broker: Highwater) -> None:
               "the group has a setting")
 
 
-def test_every_byte_of_a_node_of_a_cluster_is_explained(args):
+@explains
+def a_node_of_a_cluster(args, scratch):
     """After a kill of one that led, and a clean stop of all."""
     with Cluster(args.binary, scratch(), sets=SETS) as cluster:
         create = ("topic", "create", "trades", "--partitions", "2")
@@ -363,7 +359,6 @@ def test_every_byte_of_a_node_of_a_cluster_is_explained(args):
         cluster.stop()
     for data_dir in cluster.data_dirs:
         found = read_directory(data_dir, document())
-        tell(found)
         check_written_again(found)
         assert found.files["vote"] == found.files["cluster file"] == 1, found.files
     for path in ("cluster.toml", "spare/cluster.toml"):
@@ -371,9 +366,14 @@ def test_every_byte_of_a_node_of_a_cluster_is_explained(args):
     refused_start(args.binary, cluster.data_dirs[0], "cluster.toml", "another node")
 
 
-def test_every_table_of_the_document_was_met(args):
-    if args.only:
-        return print("    left out: not every check was run")
+@pytest.mark.usefixtures("args")
+@pytest.mark.parametrize("name", EXPLAINED)
+def test_every_byte_is_explained(request, name):
+    request.getfixturevalue(name)
+
+
+@pytest.mark.usefixtures(*EXPLAINED)
+def test_every_table_of_the_document_was_met():
     unmet = set(document().layouts) - document().met
     assert unmet == NEVER_MET, f"no file had {sorted(unmet)}"
 
@@ -409,16 +409,15 @@ def compare_with_dump(args, directory, known):
     return compared
 
 
-def test_log_dump_names_the_same_fields(args):
-    data_dir, _ = stopped(args)
+def test_log_dump_names_the_same_fields(args, stopped):
+    data_dir, _ = stopped
     compared = compare_with_dump(args, data_dir, read_directory(data_dir, document()).fields)
     assert compared > 1000, f"log dump told only {compared} fields"
-    print(f"    {compared} fields")
 
 
-def test_what_the_document_does_not_have_is_found(args):
+def test_what_the_document_does_not_have_is_found(args, scratch, stopped):
     """An unknown file, a file that is cut, one flipped bit wherever it is."""
-    data_dir = copy(stopped(args)[0])
+    data_dir = shutil.copytree(stopped[0], scratch())
     rng = random.Random(args.seed)
 
     def refused(path, what):
@@ -450,7 +449,6 @@ def test_what_the_document_does_not_have_is_found(args):
             path.write_bytes(bad)
             refused(path, what)
         path.write_bytes(content)
-    print(f"    {len(flips)} flipped bits in {', '.join(sorted(chosen))}")
 
 
 # Later versions.
@@ -568,11 +566,10 @@ def observe(connection, last):
     return "ignores" if is_restored else "missing", begins
 
 
-def test_later_versions_are_met_as_the_document_says(args):
-    data_dir, last = stopped(args)
+def test_later_versions_are_met_as_the_document_says(args, scratch, stopped):
+    data_dir, last = stopped
     for what, wanted in document().versions.items():
-        changed = copy(data_dir)
+        changed = shutil.copytree(data_dir, scratch())
         raise_version(args, changed, what)
         found = outcome(args, changed, last)
         assert found == wanted, f"{what}: {found}, the document says {wanted}"
-        print(f"    {what}: {found}")
