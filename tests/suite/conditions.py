@@ -51,7 +51,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         pytest.skip(why)
 
     wanted = needs_of(item)
-    wrapper = [word for need in needs.WRAPPERS if need in wanted for word in need.wrapper()]
+    ordered = dict.fromkeys([*(need for need in needs.WRAPPERS if need in wanted), *wanted])
+    wrapper = [word for need in ordered for word in need.wrapper()]
     if wrapper:
         # The other process sets up the fixtures.
         item.setup = lambda: None  # type: ignore[method-assign]

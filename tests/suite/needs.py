@@ -202,7 +202,7 @@ PRIVATE_NETWORK = Wrapper(("unshare", "--net", "--mount", "env", f"{hosts.MARKER
 EPOLL = Wrapper((str(ROOT / "scripts" / "without-io-uring"),))
 # For a test that changes its process for good.
 OWN_PROCESS = Wrapper(("env",))
-# From the outermost to the innermost.
+# From the outermost to the innermost. A test's other wrappers come inside these.
 WRAPPERS = (ROOT_USER, PRIVATE_NETWORK, EPOLL, OWN_PROCESS)
 
 CC = Package("cc", "gcc libc6-dev")
