@@ -5,7 +5,6 @@ No packet and no lookup leaves it, and nothing outlives the program.
 
 import itertools
 import os
-import sys
 from pathlib import Path
 
 from kit.machine import run
@@ -14,18 +13,11 @@ SUBNET = "10.77.0"
 MARKER = "IN_PRIVATE_NETWORK"
 
 
-def enter_private_network() -> None:
-    """Starts the running program again with a network and mounts of its own."""
-    if MARKER not in os.environ:
-        words = ["unshare", "--net", "--mount", sys.executable, *sys.argv]
-        os.execvpe("unshare", words, os.environ | {MARKER: "1"})
-
-
 class Hosts:
     """One for each program. A host's names resolve only while it has an address."""
 
     def __init__(self) -> None:
-        assert MARKER in os.environ, "this changes /etc/hosts"
+        assert MARKER in os.environ, "this changes /etc/hosts, so the test needs PRIVATE_NETWORK"
         self.numbers = itertools.count(2)
         self.lines: dict[str, str] = {}
         run("mount", "-t", "tmpfs", "none", "/run")
