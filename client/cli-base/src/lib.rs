@@ -1,6 +1,6 @@
 //! `highwater produce` and `highwater consume`, and what all client commands share.
 //!
-//! The code that runs for each record is here, so that release builds need not optimise `highwater-cli`.
+//! The console, `highwater bench` and the node's tools use these parts too.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when the reader is gone.
@@ -32,7 +32,6 @@ pub mod watch;
 pub use highwater_http as http;
 
 use std::io;
-use std::pin::Pin;
 
 use highwater_client::ClientError;
 
@@ -57,19 +56,4 @@ pub enum CommandError {
     Interrupted(String),
     #[error("cannot write the output: {0}")]
     Output(#[from] io::Error),
-}
-
-/// A command in progress. A future without the box would be compiled in the crate that awaits it.
-pub type Running<'a> = Pin<Box<dyn Future<Output = Result<(), CommandError>> + 'a>>;
-
-/// Runs `highwater produce`.
-#[inline(never)]
-pub fn run_produce(arguments: produce::ProduceArguments) -> Running<'static> {
-    Box::pin(produce::run(arguments))
-}
-
-/// Runs `highwater consume`.
-#[inline(never)]
-pub fn run_consume(arguments: &consume::ConsumeArguments) -> Running<'_> {
-    Box::pin(consume::run(arguments))
 }

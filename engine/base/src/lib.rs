@@ -21,7 +21,6 @@ pub mod mutants;
 pub mod partitioning;
 pub mod prng;
 pub mod record_batch;
-pub mod sort;
 pub mod time;
 pub mod transaction;
 pub mod zeros;

@@ -25,7 +25,6 @@ use std::collections::{BTreeSet, VecDeque};
 
 use highwater_base::limits::{PARTITIONS_PER_TOPIC_MAX, TOPIC_NAME_BYTES_MAX};
 use highwater_base::prng::Prng;
-use highwater_base::sort::ColdSort;
 use highwater_base::{ErrorCode, TopicId};
 
 use self::configure::{Requester, check_configs, configure_as};
@@ -472,7 +471,7 @@ impl Controller {
 /// The brokers of a manual assignment, by partition.
 fn assigned(topic: &NewTopic) -> Vec<&[i32]> {
     let mut assigned: Vec<&(i32, Vec<i32>)> = topic.assignments.iter().collect();
-    assigned.cold_sort_by_key(|one| one.0);
+    assigned.sort_by_key(|one| one.0);
     assigned.into_iter().map(|one| one.1.as_slice()).collect()
 }
 

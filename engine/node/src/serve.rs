@@ -87,18 +87,18 @@ pub fn serve(
         ..boot::reactor_config(&config, &probe, &cpus, &factory.limits)
     };
     crate::ops::start_console(&config, security.sso, &node, &running).map_err(BootError::of)?;
-    let ending = highwater_runtime::run(
+    let ending = highwater_reactor::run(
         reactor,
         addresses,
-        Box::new(move |core: CoreId| factory.make(core)),
-        Box::new(move |_, post| {
+        move |core: CoreId| factory.make(core),
+        move |_, post| {
             let cores = cpus.cores as u16;
             let shards = Shards { post, cores };
             node.serves(Box::new(shards.clone()));
             running.get_or_init(|| shards.clone());
             supervisor.serves(shards, &format!("running on {listen}"));
             ready(listen, (!is_cluster).then_some(&ready_line));
-        }),
+        },
     )
     .map_err(BootError::of)?;
     drop(endpoint);

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use highwater_base::NodeId;
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use highwater_gossip::{Gossip, Liveness, Rumour, Status};
 
 use crate::effect::{Effect, Mail, Step};
@@ -81,7 +80,7 @@ impl Replicator {
         }
         let said = gossip.rumours().filter(|it| it.liveness == Liveness::Down);
         let mut said: Vec<NodeId> = said.map(|it| it.node).collect();
-        said.cold_sort();
+        said.sort();
         if said == *down {
             return;
         }

@@ -18,7 +18,6 @@ use std::collections::BTreeMap;
 use highwater_base::Now;
 use highwater_base::disk::{DiskError, DiskOperation, DiskRequest};
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 
 use crate::awaited_marks::AwaitedMark;
 use crate::log::LogId;
@@ -293,7 +292,7 @@ impl Store {
         self.lookups.checks.retain_waiting(is_live);
         let dropping = self.dropped.dropping.iter();
         let mut busy: Vec<LogId> = dropping.map(|entry| entry.log).collect();
-        busy.cold_sort();
+        busy.sort();
         let logs = &mut self.logs;
         self.dropped.retired.retain(|log| {
             let is_busy = busy.binary_search(log).is_ok();

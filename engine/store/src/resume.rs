@@ -25,7 +25,6 @@ use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::limits::FRAME_BYTES_MAX;
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::{CRC_COVERED_FROM, HEADER_BYTES, LENGTH_PREFIX_BYTES};
-use highwater_base::sort::ColdSort;
 use highwater_base::zeros::is_zero;
 use highwater_base::{BatchHeader, Epoch, Offset};
 
@@ -266,7 +265,7 @@ impl Search<'_, '_> {
                     && (is_last_mark || may_begin_at(self.damage, *position, *offset))
             })
             .collect();
-        known.cold_sort();
+        known.sort();
         for (position, offset) in known {
             let epoch = self.damage.epoch;
             let found = self.batches.batch_at(self.boot, position, epoch)?;

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use highwater_base::disk::{BootDisk, DiskOperation};
-use highwater_base::sort::ColdSort;
 use highwater_base::{CoreId, Now, Offset, PartitionIndex, Timestamp, TopicId};
 
 use crate::PartitionKey;
@@ -247,7 +246,7 @@ impl Store {
             Some(of) => (log.key, Part::GenerationOf(of.0)),
             None => (log.key, Part::Live(id)),
         }));
-        logs.cold_sort();
+        logs.sort();
         let mut pass = Pass {
             logs,
             at: 0,

@@ -13,7 +13,6 @@ use highwater_base::limits::{
 };
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::BatchHeader;
-use highwater_base::sort::cold_collect;
 use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
 use highwater_base::{Offset, Timestamp};
 
@@ -106,8 +105,11 @@ pub(crate) struct Transactions {
 
 impl Transactions {
     pub fn from_image((image, omitted): (TransactionsImage, Option<Omitted>)) -> Transactions {
-        let open: BTreeMap<_, _> =
-            cold_collect(image.open.into_iter().map(|it| (it.producer_id, it)));
+        let open: BTreeMap<_, _> = image
+            .open
+            .into_iter()
+            .map(|it| (it.producer_id, it))
+            .collect();
         Transactions {
             oldest: open
                 .values()
@@ -116,7 +118,7 @@ impl Transactions {
             open,
             aborted: image.aborted.into(),
             omitted,
-            coordinator_epochs: cold_collect(image.coordinator_epochs),
+            coordinator_epochs: BTreeMap::from_iter(image.coordinator_epochs),
             pending: VecDeque::new(),
         }
     }

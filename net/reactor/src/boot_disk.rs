@@ -1,7 +1,6 @@
 //! The data directory through plain blocking calls, for recovery and offline tools.
 
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
@@ -88,7 +87,7 @@ impl BootDisk for OsBootDisk {
                 modified_ms: metadata.mtime() * 1000 + metadata.mtime_nsec() / 1_000_000,
             });
         }
-        entries.cold_sort();
+        entries.sort();
         Ok(entries)
     }
 

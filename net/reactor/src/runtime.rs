@@ -232,7 +232,7 @@ fn core_thread<S: Service>(
     }
     install_arena(Box::new(arena));
     let runtime = start_runtime(&seed.config);
-    // A service lives as long as the process. Its destructor would be much of the code of this loop.
+    // A service lives as long as the process. Freeing its state would only delay the exit.
     let make = || make(seed.id).map(ManuallyDrop::new);
     let (mut runtime, service) = match runtime.and_then(|it| Ok((it, make()?))) {
         Ok(made) => made,

@@ -18,7 +18,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use highwater_port::{CloseKind, CloseReason, ConnectionClass, Service};
 
 use crate::clock::now;
@@ -189,7 +188,7 @@ fn free_receive_memory<S: Service>(core: &Core<S>, timeout: Duration) {
         let bytes = it.large_frame.awaited_bytes.get();
         (bytes > 0 || it.is_choked()) && it.large_frame.pace.observe(bytes, timeout)
     });
-    stalled.cold_sort_by_key(|it| Reverse(it.lease.bytes()));
+    stalled.sort_by_key(|it| Reverse(it.lease.bytes()));
     stalled.truncate(if budget.is_heavy(&next) {
         CLOSED_FOR_HEAVY_MAX
     } else {
@@ -212,7 +211,7 @@ fn free_receive_memory<S: Service>(core: &Core<S>, timeout: Duration) {
             && is_older(&it.large_frame, now_ns, PATIENCE)
     });
     // The newest frames have the least to lose.
-    moving.cold_sort_by_key(|it| Reverse(it.large_frame.began_ns.get()));
+    moving.sort_by_key(|it| Reverse(it.large_frame.began_ns.get()));
     let mut room = budget.common_room()
         + stalled
             .iter()

@@ -8,7 +8,6 @@
 #[cfg(test)]
 mod tests;
 
-use highwater_base::sort::ColdSort;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
@@ -73,7 +72,7 @@ pub fn parse_cpu_list(text: &str) -> Option<BTreeSet<usize>> {
 #[must_use]
 pub fn format_cpu_list(cpus: &[Cpu]) -> String {
     let mut ids = Vec::from_iter(cpus.iter().map(|cpu| cpu.id));
-    ids.cold_sort();
+    ids.sort();
     let ranges = ids
         .chunk_by(|one, next| one + 1 == *next)
         .map(|run| match run {
@@ -145,7 +144,7 @@ impl Topology {
         });
         let mut ranked = rank(self.cpus.get(start..).unwrap_or_default());
         if shards.is_none() || first.is_none() {
-            ranked.cold_sort_by_key(|(rank, cpu)| (*rank, cpu.numa_node));
+            ranked.sort_by_key(|(rank, cpu)| (*rank, cpu.numa_node));
         }
         let by_default = ranked
             .iter()

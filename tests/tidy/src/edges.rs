@@ -179,10 +179,6 @@ pub const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "highwater-runtime",
-        &["highwater-base", "highwater-broker", "highwater-reactor"],
-    ),
-    (
         "highwater-node",
         &[
             "highwater-http",
@@ -192,7 +188,6 @@ pub const EDGES: &[(&str, &[&str])] = &[
             "highwater-restore",
             "highwater-objects",
             "highwater-tiering",
-            "highwater-runtime",
             "highwater-console",
             "highwater-security",
             "highwater-tls",

@@ -1,6 +1,5 @@
 //! The brokers of a cluster and its controller; brokers that have left.
 
-use highwater_base::sort::ColdSort;
 use highwater_wire::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use highwater_wire::describe_quorum::{
     DescribeQuorumPartition, DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic,
@@ -64,7 +63,7 @@ impl Call for DescribeCluster {
             gone_since_ms: Some(broker.gone_since_ms).filter(|since_ms| *since_ms >= 0),
         });
         let mut brokers: Vec<DescribedBroker> = brokers.collect();
-        brokers.cold_sort_by_key(|broker| broker.id);
+        brokers.sort_by_key(|broker| broker.id);
         Ok(ClusterDescription {
             cluster_id: response.cluster_id.to_string(),
             controller_id: Some(response.controller_id).filter(|id| *id >= 0),

@@ -1,6 +1,5 @@
 //! Configuration of topics and brokers: describing it and changing single keys (KIP-339).
 
-use highwater_base::sort::ColdSort;
 use highwater_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
 };
@@ -237,7 +236,7 @@ fn decode_description(
         documentation: owned(config.documentation),
     });
     let mut entries: Vec<ConfigEntry> = entries.collect();
-    entries.cold_sort_by(|one, other| one.name.cmp(&other.name));
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(entries)
 }
 

@@ -1,6 +1,5 @@
 //! Metadata: brokers, topics, partitions and leaders.
 
-use highwater_base::sort::ColdSort;
 use highwater_wire::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
@@ -73,7 +72,7 @@ fn topic_of(topic: &MetadataResponseTopic<'_>) -> Option<TopicMetadata> {
             in_sync: partition.isr_nodes.iter().collect(),
         })
         .collect();
-    partitions.cold_sort_by_key(|partition| partition.index);
+    partitions.sort_by_key(|partition| partition.index);
     // Partitions are looked up by position: what does not count up from zero cannot be used.
     let gapless = partitions
         .iter()

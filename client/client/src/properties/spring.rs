@@ -5,7 +5,6 @@
 
 use super::{Entry, Role};
 use crate::file::SETTINGS_BYTES_MAX;
-use highwater_base::sort::ColdSort;
 
 const SECTIONS: [(&str, Role); 3] = [
     ("admin.", Role::Admin),
@@ -194,7 +193,7 @@ fn select(mut settings: Vec<Setting<'_>>, role: Role) -> Vec<Setting<'_>> {
     let connects =
         |key: &str| key.starts_with("bootstrap.") || crate::security::Security::owns(key);
     settings.retain(|it| is_own(it) || it.section == borrowed && connects(&it.key));
-    settings.cold_sort_by_key(|it| (it.section == Some(role), it.section.is_some(), it.is_raw));
+    settings.sort_by_key(|it| (it.section == Some(role), it.section.is_some(), it.is_raw));
     settings
 }
 

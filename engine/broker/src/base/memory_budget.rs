@@ -13,7 +13,6 @@ use highwater_base::limits::{
     ARENA_CHUNK_BYTES, ARENA_CHUNKS_AHEAD, DISK_OPERATIONS_MAX, MAILBOX_BYTES, TLS_SHARES,
     WRITE_COPY_BYTES_MAX,
 };
-use highwater_base::sort::ColdSort;
 use highwater_meta::config::{NodeConfig, Origin};
 use highwater_port::MemoryLimit;
 use highwater_security::groups::GROUPS_BYTES_MAX;
@@ -383,7 +382,7 @@ fn heaviest_keys(config: &NodeConfig, cores: usize) -> String {
             budget.transactional_ids_bytes,
         ),
     ];
-    keys.cold_sort_by_key(|(bytes, _, _)| std::cmp::Reverse(*bytes));
+    keys.sort_by_key(|(bytes, _, _)| std::cmp::Reverse(*bytes));
     let largest = keys[..2].iter().map(|(bytes, key, value)| {
         format!(
             "{key} ({value}, which is {} MiB on {cores} core(s))",

@@ -1,6 +1,5 @@
 //! The counters of all cores, reported as one line of JSON after a signal.
 
-use highwater_base::sort::ColdSort;
 use highwater_port::{CoreCounts, Outbox};
 
 use crate::base::memory_budget::MemoryBudget;
@@ -33,7 +32,7 @@ impl CounterReport {
         self.0.retain(|known| known.core != counters.core);
         self.0.push(counters);
         if self.0.len() == core.cores {
-            self.0.cold_sort_by_key(|counters| counters.core);
+            self.0.sort_by_key(|counters| counters.core);
             let budget = MemoryBudget::of(&core.node.config, core.cores);
             let line = serde_json::json!({
                 "event": "counters",

@@ -13,7 +13,6 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use highwater_base::sort::{ColdSort, cold_collect};
 use highwater_base::{Now, Offset};
 use highwater_meta::Topic;
 use highwater_ops::figures::tier::CoreTier;
@@ -332,7 +331,7 @@ impl Shard {
         let offline = offline.map(|(partition, reason)| (partition, Err(reason)));
         let all = online.chain(offline);
         let mut all: Vec<_> = all.filter(|(partition, _)| *partition >= from).collect();
-        all.cold_sort_by_key(|(partition, _)| *partition);
+        all.sort_by_key(|(partition, _)| *partition);
         let next = all.get(partitions_max).map(|(partition, _)| *partition);
         let first = all.into_iter().take(partitions_max);
         let partitions = first
@@ -374,10 +373,9 @@ impl Shard {
         gauges: &CoreGauges,
         connections_max: usize,
     ) -> Vec<ConnectionFigures> {
-        let queues: BTreeMap<ConnectionId, usize> =
-            cold_collect(gauges.send_queues.iter().copied());
+        let queues: BTreeMap<ConnectionId, usize> = gauges.send_queues.iter().copied().collect();
         let mut all: Vec<_> = self.core.connections.iter().collect();
-        all.cold_sort_by_key(|(id, _)| *id);
+        all.sort_by_key(|(id, _)| *id);
         let first = all
             .into_iter()
             .take(connections_max)

@@ -8,7 +8,6 @@
 
 use std::sync::LazyLock;
 
-use highwater_base::sort::ColdSort;
 use highwater_wire::{OPS_LISTENER, SCRUB_REQUESTED};
 
 pub use super::dynamic::{DynamicConfig, Layer, Pairs};
@@ -301,7 +300,7 @@ pub static KEYS: LazyLock<Vec<BrokerKey>> = LazyLock::new(|| {
     keys.extend(balancer::KEYS.into_iter().chain(super::coordinators::KEYS));
     keys.extend(super::security::KEYS);
     keys.extend(super::group::broker_keys());
-    keys.cold_sort_by_key(|key| key.name);
+    keys.sort_by_key(|key| key.name);
     keys
 });
 

@@ -1,6 +1,5 @@
 //! Reads a configuration file into its entries, in the order in which they were written.
 
-use highwater_base::sort::ColdSort;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -101,7 +100,7 @@ pub(super) fn entries(file: &ConfigFile) -> Result<Vec<Entry>, ConfigError> {
     let item = toml::from_str(&file.text).map_err(|error| syntax_error(file, &error))?;
     let mut found = Vec::new();
     flatten((String::new(), 0), item, &mut found);
-    found.cold_sort_by_key(|(position, ..)| *position);
+    found.sort_by_key(|(position, ..)| *position);
     let entries = found.into_iter().map(|(position, name, value)| Entry {
         name,
         value,

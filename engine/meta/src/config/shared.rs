@@ -12,7 +12,6 @@ use std::fmt;
 
 use highwater_base::NodeId;
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use highwater_membership::Cluster;
 use highwater_security::authorizer::MODE_KEY;
 
@@ -207,7 +206,7 @@ impl SharedSettings {
                 true => while_unknown.filter(|_| !mutant("B45")),
             };
             values.push((self.node, own));
-            values.cold_sort();
+            values.sort();
             let candidates = values.iter().map(|(_, value)| *value).chain(assumed);
             let candidates = candidates.filter(|value| safest.rank(value).is_some());
             let chosen = candidates.max_by_key(|value| safest.rank(value));

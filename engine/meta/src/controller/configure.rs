@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use highwater_base::{ErrorCode, NodeId};
 use highwater_membership::version::{
     ARCHIVE, BALANCER, COMPACTION, QUEUES, SECURITY, TIERING, TRANSACTIONS,
@@ -75,7 +74,7 @@ fn check_changed_configs(
     {
         return refuse(ErrorCode::InvalidConfig, error.to_string());
     }
-    overrides.cold_sort();
+    overrides.sort();
     Ok(overrides)
 }
 
@@ -343,7 +342,7 @@ fn configure_broker(
         let stays = |key: &str| INTERNAL_KEYS.contains(&key) || key == MODE_KEY && keeps_mode;
         config.extend(current.iter().filter(|it| stays(&it.0)).cloned());
     }
-    config.cold_sort();
+    config.sort();
     Ok(MetadataRecord::BrokerConfig {
         node_id: match layer {
             Layer::Cluster => None,
@@ -401,7 +400,7 @@ fn publish(
     let mut config = current.to_vec();
     config.retain(|(key, _)| key != PUBLISHED);
     config.push((PUBLISHED.to_owned(), value.to_owned()));
-    config.cold_sort();
+    config.sort();
     let node_id = Some(node_id);
     Ok(MetadataRecord::BrokerConfig { node_id, config })
 }

@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use highwater_base::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use highwater_base::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use highwater_membership::version::BALANCER;
 use highwater_membership::{CoreLoads, place};
@@ -146,7 +145,7 @@ impl Controller {
             );
         }
         let mut indexes: Vec<i32> = topic.assignments.iter().map(|(index, _)| *index).collect();
-        indexes.cold_sort();
+        indexes.sort();
         let consecutive = indexes
             .iter()
             .enumerate()

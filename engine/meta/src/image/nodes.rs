@@ -1,7 +1,6 @@
 //! What the metadata says of a node beside its registration: its host name, its mode, reserved ids and
 //! removed disks.
 
-use highwater_base::sort::ColdSort;
 use highwater_base::{DiskId, NodeId};
 use highwater_consensus::Incarnation;
 use highwater_membership::{Node, Record};
@@ -79,7 +78,7 @@ impl Image {
         let mut config = self.dynamic.layer(Layer::Node(id.0)).to_vec();
         config.retain(|(key, _)| key != NODE_MODE && key != REMOVED_DISKS);
         config.push((REMOVED_DISKS.to_owned(), disks.join(",")));
-        config.cold_sort();
+        config.sort();
         [
             (&Record::Remove(node.incarnation)).into(),
             MetadataRecord::BrokerConfig {

@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use highwater_base::crc::crc32c;
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use highwater_base::{GenerationId, NodeId, Now, Offset};
 use highwater_peer::{PieceName, Refusal};
 use highwater_store::generation::{DraftError, DraftState, Manifest, Piece};
@@ -366,7 +365,7 @@ impl Replicator {
                 .partition(partition)
                 .and_then(|it| it.leader)
                 .map(|it| it.node);
-            sources.cold_sort_by_key(|node| Some(*node) != leader);
+            sources.sort_by_key(|node| Some(*node) != leader);
             sources.retain(|node| {
                 !slot.corrupt_at.contains(node) && self.link_for(step, *node, partition).is_some()
             });

@@ -8,7 +8,6 @@ use std::rc::Rc;
 
 use highwater_base::disk::{DiskOperation, FileId};
 use highwater_base::mutants::mutant;
-use highwater_base::sort::cold_collect;
 use highwater_base::{Epoch, Now, Offset};
 
 use super::draft::Phase;
@@ -229,7 +228,7 @@ impl Store {
             sealed: self.logs.add(sealed),
             manifest,
             planned_start: start,
-            corrupt_files: cold_collect(missing),
+            corrupt_files: missing.into_iter().collect(),
             is_lost: false,
             times,
         }));

@@ -7,7 +7,6 @@ use std::cell::Cell;
 
 use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
 use highwater_base::limits::BLOCK_BYTES;
-use highwater_base::sort::ColdSort;
 use highwater_base::{Epoch, Offset};
 
 use super::journal::AfterReplay;
@@ -256,7 +255,7 @@ impl Check<'_> {
                 _ => report_unknown(&path, entry, self.host),
             }
         }
-        found.cold_sort_by_key(|it| (it.base, it.epoch, !it.is_prepared));
+        found.sort_by_key(|it| (it.base, it.epoch, !it.is_prepared));
         found.dedup_by(|second, first| first.base == second.base && first.epoch == second.epoch);
         found
     }

@@ -1,7 +1,6 @@
 //! What the names in a data directory say: which files are ours, and where the partitions are.
 
 use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
-use highwater_base::sort::ColdSort;
 use highwater_base::{Epoch, Offset, PartitionIndex, TopicId};
 
 use super::{Finding, FindingKind, VerifyHost};
@@ -158,7 +157,7 @@ pub(super) fn list(
 pub fn find_partitions(boot: &dyn BootDisk, host: &mut dyn VerifyHost) -> Vec<PartitionPlace> {
     let mut places = Vec::new();
     descend(boot, TOPICS_DIRECTORY, &mut places, host);
-    places.cold_sort_by_key(|place| {
+    places.sort_by_key(|place| {
         let of_clients = !place.topic.starts_with("__cluster_metadata");
         (of_clients, place.topic.clone(), place.key)
     });

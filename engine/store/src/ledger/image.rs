@@ -2,7 +2,6 @@
 //! whether they can be believed.
 
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use std::collections::BTreeMap;
 
 use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
@@ -276,7 +275,7 @@ pub(crate) fn cores_found(boot: &dyn BootDisk) -> Result<Vec<CoreId>, LedgerErro
             number.parse().ok().map(CoreId)
         })
         .collect();
-    cores.cold_sort();
+    cores.sort();
     cores.dedup();
     Ok(cores)
 }

@@ -7,7 +7,6 @@
 
 use highwater_base::disk::{DirectoryEntry, DiskError};
 use highwater_base::limits::BLOCK_BYTES;
-use highwater_base::sort::ColdSort;
 use highwater_base::{BatchHeader, Epoch, Offset};
 
 use super::walk::{Found, Trust, Walk};
@@ -40,7 +39,7 @@ impl Walk<'_> {
         for entry in entries.into_iter().filter(|entry| !entry.is_directory) {
             found.extend(self.find_segment(&entry)?);
         }
-        found.cold_sort_by_key(|it| (it.base, it.epoch, it.prepared_number));
+        found.sort_by_key(|it| (it.base, it.epoch, it.prepared_number));
         self.choose_between_rivals(found)
     }
 

@@ -13,7 +13,6 @@ use std::rc::Rc;
 use highwater_base::crc::crc32c;
 use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use highwater_base::{Epoch, GenerationId, Offset};
 
 use super::{RecoverError, Trust, at};
@@ -56,7 +55,7 @@ pub(super) fn find(
         .into_iter()
         .filter(|it| it.is_directory);
     let mut ids = Vec::from_iter(directories.filter_map(|it| parse_directory(&it.name)));
-    ids.cold_sort();
+    ids.sort();
     let named = known.generation.filter(|id| id.base > known.log_start);
     let is_marked = trust == Trust::Marked;
     let mut chosen = None;

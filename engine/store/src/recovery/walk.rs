@@ -3,7 +3,6 @@
 
 use highwater_base::disk::BootDisk;
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use highwater_base::transaction::Marker;
 use highwater_base::{BatchHeader, ClusterId, Epoch, Offset};
 
@@ -364,7 +363,7 @@ impl Walk<'_> {
         let mut places: Vec<(Offset, Epoch)> = found.iter().map(|it| (it.base, it.epoch)).collect();
         // Retention that takes every segment leaves one where the log starts now, whatever files are left.
         places.extend(self.snapshots.iter().filter(|it| it.0 == self.log_start));
-        places.cold_sort();
+        places.sort();
         places.dedup();
         let certain = self.durable.min(self.committed).max(self.log_start);
         self.replay_from = Offset::ZERO;

@@ -18,7 +18,6 @@ use std::rc::Rc;
 use highwater_base::disk::{BootDisk, DiskError, DiskOperation};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use highwater_base::{AlignedBuffer, ClusterId, CoreId, Epoch, Now, Offset, TopicId};
 
 use crate::log::{Log, LogEnd, LogId};
@@ -247,7 +246,7 @@ impl Store {
         };
         let names = boot.list(DIRECTORY).unwrap_or_default();
         let mut entries: Vec<Entry> = names.iter().filter_map(|it| parse(&it.name)).collect();
-        entries.cold_sort_by_key(|entry| entry.since_ms);
+        entries.sort_by_key(|entry| entry.since_ms);
         self.quarantine.disk_bytes = entries.iter().map(|entry| entry.bytes).sum();
         self.quarantine.entries = entries.into();
     }

@@ -12,7 +12,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_base::account::Resource;
-use highwater_base::sort::ColdSort;
 use highwater_port::{
     CHARGED_BYTES_MIN, CloseKind, CloseReason, ConnectionClass, Footprint, Service,
 };
@@ -116,7 +115,7 @@ fn close_excess<M>(
         holders.push((*left, bytes_of(*held), connection));
     }
     // The largest party goes first, which may bring the others back within their shares.
-    holders.cold_sort_by_key(|(of_party, bytes, _)| Reverse((*of_party, *bytes)));
+    holders.sort_by_key(|(of_party, bytes, _)| Reverse((*of_party, *bytes)));
 
     let (mut freed, mut closed) = (0, 0);
     for (_, bytes, connection) in holders {

@@ -7,7 +7,6 @@ mod sticky;
 #[cfg(test)]
 mod tests;
 
-use highwater_base::sort::ColdSort;
 use std::collections::BTreeMap;
 
 use super::protocol::{Subscription, TopicPartition};
@@ -109,7 +108,7 @@ impl Assignor {
         partition_counts: &BTreeMap<String, i32>,
     ) -> Assignments {
         let mut members: Vec<&Member> = members.iter().collect();
-        members.cold_sort_by_key(|member| member.rank());
+        members.sort_by_key(|member| member.rank());
         match self {
             Assignor::Range => range(&members, partition_counts),
             Assignor::RoundRobin => round_robin(&members, partition_counts),

@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 
 use highwater_base::mutants::mutant;
-use highwater_base::sort::ColdSort;
 use highwater_base::{NodeId, Now};
 use highwater_consensus::Incarnation;
 use highwater_gossip::discovery::{Admission, Applicant, VOTERS_MAX, Verdict, Voter};
@@ -151,7 +150,7 @@ impl Applicants {
                 .control()
                 .map(|it| it.voters().nodes())
                 .unwrap_or_default();
-            voters.cold_sort_by_key(|it| !core.is_up(it.0));
+            voters.sort_by_key(|it| !core.is_up(it.0));
             let voter = |it: &NodeId| {
                 Some(Voter {
                     node_id: it.0,

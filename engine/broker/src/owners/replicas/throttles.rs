@@ -10,7 +10,6 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::sort::cold_collect;
 use highwater_base::{CoreId, NodeId};
 use highwater_consensus::Partition;
 use highwater_meta::Topic;
@@ -171,7 +170,7 @@ fn replication_limits(core: &Core) -> Limits {
         sent: share(rate(Throttle::Leader, me.0), &|other| {
             other.from.0 == me.0 && other.bounds.of_leader
         }),
-        sent_to: cold_collect(sent_to),
+        sent_to: sent_to.collect(),
     }
 }
 

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::disk::BootDisk;
-use highwater_base::sort::cold_collect;
 use highwater_base::{CoreId, Offset, PartitionIndex, TopicId};
 use highwater_meta::{Image, METADATA_TOPIC_ID};
 use highwater_store::segment::TOPICS_DIRECTORY;
@@ -48,7 +47,7 @@ impl BootFacts<'_> {
         let is_in_doubt = |key| self.ledgers.get(key).is_some_and(|it| it.is_tail_in_doubt);
         let is_unclean = self.ledgers.stopped_uncleanly() || is_in_doubt(&UNOPENED);
         let may_lack_metadata = is_unclean || is_in_doubt(&KEY);
-        let mut stored: BTreeSet<_> = cold_collect(self.ledgers.keys().copied());
+        let mut stored: BTreeSet<_> = self.ledgers.keys().copied().collect();
         if may_lack_metadata && core == CoreId(0) {
             // A new partition may have no marks yet.
             stored.extend(stored_partitions(boot));

@@ -13,7 +13,6 @@ use std::net::SocketAddr;
 
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
-use highwater_base::sort::{ColdSort, cold_collect};
 use highwater_base::{DiskId, Epoch, NodeId, Offset};
 use highwater_consensus::{Partition, QuorumState, Vote, Voter, VoterSet};
 use highwater_membership::{Record, Registration, version};
@@ -177,7 +176,7 @@ fn only_read_bucket(image: &Image) -> Option<MetadataRecord> {
 /// retention in its file would delete the last copy of records as soon as the others are removed.
 fn keep_shared_settings(me: NodeId, image: &Image) -> Option<MetadataRecord> {
     let before = image.dynamic().layer(Layer::Node(me.0));
-    let mut config: BTreeMap<_, _> = cold_collect(before.iter().cloned());
+    let mut config: BTreeMap<_, _> = before.iter().cloned().collect();
     let mut is_changed = false;
     for (key, value) in image.shared().values_of_others() {
         tracing::warn!(
@@ -203,7 +202,7 @@ fn keep_mode(image: &Image) -> Option<MetadataRecord> {
         );
         let mut config = image.dynamic().layer(Layer::Cluster).to_vec();
         config.push((MODE_KEY.to_owned(), mode.to_owned()));
-        config.cold_sort();
+        config.sort();
         MetadataRecord::BrokerConfig {
             node_id: None,
             config,

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use highwater_base::ErrorCode;
-use highwater_base::sort::cold_collect;
 use highwater_wire::Array;
 use highwater_wire::list_config_resources::{
     ListConfigResourcesRequest, ListConfigResourcesResponse, ListedConfigResource,
@@ -33,7 +32,7 @@ fn types_of(request: &ListConfigResourcesRequest<'_>, version: i16) -> Result<Ve
     if version == 0 {
         return Ok(vec![RESOURCE_CLIENT_METRICS]);
     }
-    let requested: BTreeSet<i8> = cold_collect(request.resource_types);
+    let requested: BTreeSet<i8> = request.resource_types.iter().collect();
     if requested.is_empty() {
         return Ok(TYPES.to_vec());
     }

@@ -1,6 +1,6 @@
 //! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::ErrorCode;
 use highwater_meta::change::SecurityChange;
@@ -120,7 +120,7 @@ fn entry_of(
         )
     };
     let hashes = Option::<Vec<_>>::from_iter(codes.map(Hash::from_code)).ok_or_else(unknown)?;
-    if (1..hashes.len()).any(|at| hashes[..at].contains(&hashes[at]))
+    if BTreeSet::from_iter(&hashes).len() < hashes.len()
         || !deleted.is_empty() && !stored.is_empty()
     {
         return Err(ChangeError::new(
