@@ -1,4 +1,4 @@
-//! `cargo sim -- --seeds 1..300`: runs seeds of the simulated world, a line for each.
+//! `cargo sim --seeds 1..300`: runs seeds of the simulated world, a line for each.
 
 #![allow(clippy::disallowed_methods)] // How fast the simulation is, the real clock knows.
 
@@ -41,7 +41,7 @@ const KEPT_SEEDS: &str = include_str!("../kept-seeds.txt");
 /// same run: one that fails is repeated with --seeds N, followed with --trace and made small with --shrink,
 /// which prints the arguments that repeat the smallest run that still fails.
 #[derive(Debug, Parser)]
-#[command(name = "cargo sim --")]
+#[command(name = "cargo sim")]
 struct Arguments {
     /// Seeds to run: one number, or a range without its end, as in 1..300. Before a range the runs of
     /// its profile in engine/sim/kept-seeds.txt are repeated.
@@ -140,7 +140,7 @@ fn print_smallest(plan: &Plan) {
     std::panic::set_hook(Box::new(|_| {}));
     let smallest = shrink(plan, |plan| catch_unwind(|| run(plan)).is_err());
     std::panic::set_hook(hook);
-    println!("the smallest run that fails: cargo sim -- {smallest}");
+    println!("the smallest run that fails: cargo sim {smallest}");
 }
 
 /// Begins a log line with the virtual time and the core that writes it.
@@ -182,7 +182,7 @@ fn main() -> ExitCode {
             true
         }
         None => {
-            println!("seed {}: FAILED; repeat it: cargo sim -- {plan}", plan.seed);
+            println!("seed {}: FAILED; repeat it: cargo sim {plan}", plan.seed);
             failed.push(plan.clone());
             !arguments.fail_fast
         }

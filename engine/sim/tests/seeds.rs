@@ -18,9 +18,7 @@ fn on(nodes: usize, seed: u64) -> Plan {
 fn counts_of(plans: &[Plan]) -> Counts {
     let mut counts = Counts::default();
     run_all(plans, 2, run, |plan, report| {
-        counts += report
-            .unwrap_or_else(|| panic!("cargo sim -- {plan}"))
-            .counts;
+        counts += report.unwrap_or_else(|| panic!("cargo sim {plan}")).counts;
         true
     });
     counts

@@ -17,7 +17,7 @@ fn plans(is_wanted: impl Fn(Endurance) -> bool) -> impl Iterator<Item = Plan> {
 }
 
 fn check(plan: Plan) {
-    println!("cargo sim -- {plan}");
+    println!("cargo sim {plan}");
     assert!(run(&plan).totals.acknowledged > 0);
 }
 
