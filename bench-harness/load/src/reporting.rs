@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Write};
 
+use highwater_base::IS_OPTIMISED_BUILD;
 use highwater_bench_report::warnings::Seen;
 use highwater_bench_report::{ClientMachine, Report, Setting, table, warnings};
 
@@ -85,6 +86,7 @@ pub fn settings_of(rows: &[(&str, String)]) -> Vec<Setting> {
 
 pub fn add_warnings(report: &mut Report, seen: Seen, flags: &CommonArguments) {
     report.warnings = warnings::all(report, seen);
+    report.warnings.extend(warnings::build(IS_OPTIMISED_BUILD));
     // A thread that polls is always busy.
     report.warnings.retain(|it| {
         !flags.busy_poll || it.kind != highwater_bench_report::WarningKind::ClientBottleneck

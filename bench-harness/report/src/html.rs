@@ -125,6 +125,7 @@ pub(crate) fn kind_words(kind: WarningKind) -> &'static str {
     match kind {
         WarningKind::ClientBottleneck => "The client was busy",
         WarningKind::Clock => "Clock",
+        WarningKind::NotOptimised => "Not optimised",
         WarningKind::Pace => "Pace not kept",
         WarningKind::TooFewSamples => "Too few values",
         WarningKind::RateNotReached => "Rate not reached",

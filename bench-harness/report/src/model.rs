@@ -235,6 +235,8 @@ pub enum WarningKind {
     SharedCore,
     /// A replay has departed from the original pace.
     Pace,
+    /// The load generator is not an optimised build.
+    NotOptimised,
 }
 
 /// Why a histogram's text could not be read.

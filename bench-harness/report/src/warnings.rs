@@ -182,6 +182,18 @@ pub fn shared_core(waited_share: f64) -> Option<Warning> {
     })
 }
 
+/// A warning if the load generator is not an optimised build.
+#[must_use]
+pub fn build(is_optimised: bool) -> Option<Warning> {
+    (!is_optimised).then(|| Warning {
+        kind: WarningKind::NotOptimised,
+        text:
+            "This build is not optimised, which slows the load generator and any broker that runs \
+               the same binary. Measure with a package or `cargo build --release`."
+                .to_string(),
+    })
+}
+
 /// Whether time was read well.
 #[must_use]
 pub fn clock(client: &ClientMachine, wall_clock_step_ms: f64) -> Vec<Warning> {
@@ -290,6 +302,15 @@ mod tests {
 
     fn run() -> Run {
         made_up::single().runs.remove(0)
+    }
+
+    #[test]
+    fn only_a_build_that_is_not_optimised_gets_a_warning() {
+        assert_eq!(build(true), None);
+        assert_eq!(
+            build(false).map(|it| it.kind),
+            Some(WarningKind::NotOptimised)
+        );
     }
 
     #[test]

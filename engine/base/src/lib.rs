@@ -34,3 +34,6 @@ pub use ids::{
 pub use lookup_map::LookupMap;
 pub use record_batch::{BatchHeader, BatchHeaderError};
 pub use time::{Now, Timestamp};
+
+/// Whether this build is optimised for speed and has no debug assertions, like `release` and `dist`.
+pub const IS_OPTIMISED_BUILD: bool = cfg!(all(optimised, not(debug_assertions)));

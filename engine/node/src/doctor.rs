@@ -2,6 +2,7 @@
 
 mod authorization;
 mod bucket;
+mod build;
 mod device;
 mod hiccups;
 mod measure;
@@ -434,6 +435,7 @@ pub fn run(args: &DoctorArgs) -> ExitCode {
     checks.push(ok("shards", cpus.to_string()));
     checks.extend(check_cpu());
     checks.push(check_clock());
+    checks.push(build::check(highwater_base::IS_OPTIMISED_BUILD));
     checks.extend(security::checks(args));
     checks.extend(authorization::check(args));
     checks.extend(bucket::check(args));

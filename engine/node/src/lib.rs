@@ -41,15 +41,43 @@ pub const VERSION: &str = match highwater_base::mutants::POSSIBLE {
     false => env!("CARGO_PKG_VERSION"),
 };
 
-/// What `--version` prints: [`VERSION`] and the commit.
+/// What `--version` prints: [`VERSION`], the commit, and a note if the build is not optimised.
 #[must_use]
 pub fn version_with_commit() -> &'static str {
     static TEXT: std::sync::OnceLock<String> = std::sync::OnceLock::new();
-    TEXT.get_or_init(|| format!("{VERSION} ({})", env!("HIGHWATER_BUILD_COMMIT")))
+    TEXT.get_or_init(|| {
+        version_line(
+            env!("HIGHWATER_BUILD_COMMIT"),
+            highwater_base::IS_OPTIMISED_BUILD,
+        )
+    })
+}
+
+fn version_line(commit: &str, is_optimised: bool) -> String {
+    // The note comes last, because programs read the version and the commit by position.
+    let note = if is_optimised { "" } else { " not optimised" };
+    format!("{VERSION} ({commit}){note}")
 }
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn the_version_ends_in_a_note_unless_the_build_is_optimised() {
+        let plain = format!("{} (abc1234)", super::VERSION);
+        assert_eq!(super::version_line("abc1234", true), plain);
+        assert_eq!(
+            super::version_line("abc1234", false),
+            format!("{plain} not optimised")
+        );
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    fn a_build_with_debug_assertions_is_not_optimised() {
+        let version = super::version_with_commit();
+        assert!(version.ends_with(" not optimised"), "{version}");
+    }
+
     #[test]
     fn no_rule_can_be_taken_out_of_a_build_that_was_not_made_for_it() {
         let was_made_for_it = option_env!("HIGHWATER_MUTANTS").is_some_and(|it| !it.is_empty());
