@@ -17,7 +17,6 @@ from .machine import CannotMeasure, interrupt_core, say, written_bytes
 from .processes import Broker, Cores, FloorServer, Holder, Load, ended_ticks, run_tool
 
 STILL_DESCRIPTORS = Path(__file__).with_name("still_descriptors.py")
-KAFKA_TITLE = "      Kafka without sync"
 CREATE_INTERVAL_S = 0.2
 TOPIC_EXISTS = "error code 36"
 FIRST_RECORDS_S = 120
@@ -68,8 +67,6 @@ class Bench:
     idle: str
     noise: object
     cores: Cores = field(default_factory=lambda: Cores(server=0, client=1))
-    # What `warm_kafka` gives, where Kafka is measured too.
-    kafka: object = None
     # One volume for each node of a cluster; none if they share `work`.
     devices: list = field(default_factory=list)
 
@@ -108,11 +105,6 @@ class Bench:
             os.sync()
         first_core = self.cores.server if cores == 1 else 0
         return Broker(self.broker, data_dir, first_core, cores, [f"idle={self.idle}", *settings])
-
-    def brokers(self):
-        """What starts each of those that are measured."""
-        beside = {"kafka": self.kafka} if self.kafka else {}
-        return {"broker": self.start_broker} | beside
 
     @contextlib.contextmanager
     def costs(self, server):

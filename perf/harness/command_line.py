@@ -1,8 +1,6 @@
 """The commands of `perf/run`."""
 
 import argparse
-import contextlib
-import json
 import shutil
 import sys
 from pathlib import Path
@@ -11,12 +9,11 @@ from kit.binary import existing, target_dir
 
 from . import (
     builds, client, cluster_command, compaction, console, consume, durable, fairness, footprint,
-    isolation, kerberos, many_partitions, mirrors, omission, pace, page_commands, peers_command,
+    isolation, kerberos, many_partitions, mirrors, omission, pace, page_commands,
     queues, report, security, stock_producer, tiering, transactions,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
-from .warm_kafka import warm_kafka
 
 SUITES = {
     "compaction": (compaction, "passes of log compaction, beside Apache Kafka"),
@@ -55,7 +52,6 @@ examples:
   perf/run floor                          everything, three rounds: about ten minutes
   perf/run floor --quick                  everything once or twice, short: about two minutes
   perf/run floor --only durable --rounds 5
-  perf/run floor --kafka                  beside Apache Kafka: twice as long
   perf/run floor --json > floor.json      exactly one JSON object; progress is on stderr
 """
 
@@ -93,8 +89,6 @@ def parse(arguments):
     floor.add_argument("--only", nargs="+", choices=MEASURES, metavar="NAME",
                        help="measure only these: " + ", ".join(MEASURES))
     floor.add_argument("--seconds", type=float, help="of each window (default 5)")
-    floor.add_argument("--kafka", action="store_true",
-                       help="Apache Kafka without sync beside durable, batched, many and hot")
     isolated = commands.add_parser(
         "isolation",
         help="time a producer beside idle connections and cold consumers",
@@ -110,13 +104,6 @@ def parse(arguments):
                           help="consumers of the cold log (default 100)")
     isolated.add_argument("--set", dest="settings", action="append", default=[],
                           metavar="KEY=VALUE", help="a setting of the broker; may be repeated")
-    beside_kafka = commands.add_parser(
-        "peers",
-        help="hold the broker against Apache Kafka",
-        description=peers_command.HELP,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )
-    peers_command.add_options(beside_kafka)
     in_cluster = commands.add_parser(
         "cluster",
         help="three nodes: replicas, failover, restarts, catching up",
@@ -138,7 +125,7 @@ def parse(arguments):
             name, help=title, description=module.HELP,
             formatter_class=argparse.RawDescriptionHelpFormatter,
         ))
-    for command in (floor, beside_kafka, omitting):
+    for command in (floor, omitting):
         add_common(command)
     add_common(isolated, rounds=5)
     add_common(in_cluster, rounds=None)
@@ -248,8 +235,7 @@ def judge(bench, options):
         keys, head = cluster_command.KEYS, cluster_command.HEAD
     else:
         bench.seconds = options.seconds or bench.seconds
-        with warm_kafka(bench) if options.kafka else contextlib.nullcontext() as bench.kafka:
-            lines, failures = measure(bench, options.only or list(MEASURES))
+        lines, failures = measure(bench, options.only or list(MEASURES))
         keys, head = report.KEYS, report.HEAD
     text = report.table(lines, failures, bench.noise.describe(), head)
     if options.json:
@@ -267,8 +253,6 @@ def run(options):
         build()
     bench = make_bench(options)
     try:
-        if options.command == "peers":
-            return peers_command.report(peers_command.measure(bench, options), options)
         if options.command == "omission":
             return omission.prove(bench, options)
         if options.command in page_commands.COMMANDS:
@@ -282,8 +266,6 @@ def main(arguments):
     """Runs a command; the exit code."""
     options = parse(arguments)
     try:
-        if options.command == "peers" and options.render:
-            return peers_command.report(json.loads(options.render.read_text()), options)
         return run(options)
     except CannotMeasure as failure:
         say(f"perf/run: {failure}")

@@ -161,7 +161,7 @@ def measure_kafka(bench: Bench, keys: int) -> tuple[list[float], tuple[list[floa
     kafka.fetch()
     directory = Path(str(bench.work), "kafka")
     rates = []
-    with kafka.new_node(directory, {bench.cores.server}, False, KAFKA_PROPERTIES)() as server:
+    with kafka.new_node(directory, {bench.cores.server}, KAFKA_PROPERTIES) as server:
         # The first round warms java up.
         for number, count in enumerate([keys // 5, *[keys] * bench.rounds]):
             backlog = Backlog(bench, server, f"table-{number}", count)

@@ -33,12 +33,10 @@ def measure_hot(bench):
             with bench.sendfile_server(*flags) as server:
                 # The same amount over and over, so that all sides are equally kind to the caches.
                 fetch(side, "floor", server, "--file-bytes", HOT_BYTES)
-        for side, start in bench.brokers().items():
-            with start() as broker:
-                topic = f"hot-{number}"
-                bench.open_topic(broker, topic)
-                bench.fill(broker, topic, HOT_BYTES)
-                fetch(side, "kafka", broker, "--topic", topic)
+        with bench.start_broker() as broker:
+            bench.open_topic(broker, "hot")
+            bench.fill(broker, "hot", HOT_BYTES)
+            fetch("broker", "kafka", broker, "--topic", "hot")
     rates = compared("hot_consume_gbps", "hot consume, 1 MiB a fetch", "GB/s", samples, "gb_per_s")
     rates[0].note = "absolute; floor column: sendfile, pages cached"
     at_least(rates[0], median(rates[0].broker), 2.5)

@@ -3,13 +3,12 @@
 from collections import defaultdict
 from functools import partial
 
-from .bench import KAFKA_TITLE, Line, at_least, at_most, median
+from .bench import Line, at_least, at_most, median
 from .machine import CannotMeasure, say
 
 CONNECTIONS = 64
 PACED_PER_S = 2000
-# The rate of `perf/run peers`. One stall of the device decides the p99.9 of a window, so there are
-# many windows, and the sides take turns.
+# One stall of the device decides the p99.9 of a window, so the sides take turns in many windows.
 TAIL_PER_S = 500
 TAIL_WINDOWS_PER_ROUND = 5
 FORWARD_ATTEMPTS = 12
@@ -26,10 +25,10 @@ def appended(bench, protocol, server, *arguments):
 
 
 def measure_durable(bench):
-    """Round by round the yardstick, then each broker: 1 connection, a fixed rate, and 64."""
+    """Round by round the yardstick, then the broker: 1 connection, a fixed rate, and 64."""
     single, many, paced = defaultdict(list), defaultdict(list), defaultdict(list)
     for number in range(1, bench.rounds + 1):
-        for side, start in ({"floor": bench.durable_server} | bench.brokers()).items():
+        for side, start in (("floor", bench.durable_server), ("broker", bench.start_broker)):
             say(f"durable appends, round {number} of {bench.rounds}: {side}")
             with start() as server:
                 target = (bench, "floor" if side == "floor" else "kafka", server)
@@ -76,17 +75,13 @@ def measure_tail(bench):
 
 
 def compared(key, what, unit, samples, name, target=None):
-    """A line with the ratio of medians, broker over floor; one more where Kafka was measured."""
-    floor, broker, kafka = (
-        [sample[name] for sample in samples.get(side, [])] for side in ("floor", "broker", "kafka")
-    )
+    """A line with the ratio of medians, broker over floor."""
+    floor, broker = ([sample[name] for sample in samples[side]] for side in ("floor", "broker"))
     line = Line(key, what, unit, floor, broker, median(broker) / median(floor))
     if target:
         judge, limit = target
         judge(line, line.value, limit)
-    if not kafka:
-        return [line]
-    return [line, Line("", KAFKA_TITLE, unit, [], kafka, median(kafka) / median(floor))]
+    return [line]
 
 
 def measure_batched(bench):
@@ -98,11 +93,10 @@ def measure_batched(bench):
             found = bench.device_rates(*flags)
             rates[kind, "allocated"].append(found["fallocated_gb_per_s"])
             rates[kind, "written"].append(found["written_gb_per_s"])
-        for side, start in bench.brokers().items():
-            with start() as broker:
-                bench.open_topic(broker, "floor")
-                figures = bench.append("kafka", broker, "--batch-bytes", 1 << 20, "--in-flight", 4)
-                rates[side].append(figures["mb_per_s"] / 1000)
+        with bench.start_broker() as broker:
+            bench.open_topic(broker, "floor")
+            figures = bench.append("kafka", broker, "--batch-bytes", 1 << 20, "--in-flight", 4)
+            rates["broker"].append(figures["mb_per_s"] / 1000)
 
     def against(key, what, other, limit=None):
         line = Line(key, what, "GB/s", rates[other], rates["broker"])
@@ -117,8 +111,6 @@ def measure_batched(bench):
                 ("durable", "written"), 0.9),
     ]
     lines[0].note = "floor column: the device, into allocated blocks as ours, and never flushed"
-    if bench.kafka:
-        lines.append(against("batched_over_kafka", "  over Kafka without sync", "kafka", 1.5))
     return lines
 
 

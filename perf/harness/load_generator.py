@@ -2,23 +2,19 @@
 
 import subprocess
 
-from .machine import CannotMeasure
-from .peers_rows import held
+from .machine import CannotMeasure, say
 from .processes import finish
 
 PRODUCE = "produce"
-END_TO_END = "end to end"
 FETCH = "fetch"
 
 
 class LoadGenerator:
-    """Runs `highwater bench` on the client's core; collects its warnings."""
+    """Runs `highwater bench` on the client's core; prints its warnings."""
 
     def __init__(self, binary, core):
         self.binary = binary
         self.core = core
-        # What it warned of, and during what.
-        self.warnings = []
 
     def run(self, kind, address, topic, *arguments, seconds, what):
         """The report of one run, as it printed it."""
@@ -32,7 +28,9 @@ class LoadGenerator:
         )
         report = finish(process, command)
         for warning in report.get("warnings", []):
-            self.warnings.append((what, warning["kind"], warning["text"]))
+            # Windows are short on purpose, so each would warn of its highest percentiles.
+            if warning["kind"] != "too-few-samples":
+                say(f"  {what or kind}: {warning['text']}")
         return report
 
 
@@ -64,24 +62,3 @@ def checked(run, name):
         return series
     names = ", ".join(series["name"] for series in run["series"])
     raise CannotMeasure(f"the bench reports no series {name!r}, but {names}")
-
-
-def ladder_of(report):
-    """The steps of a ladder: the rate due, whether it was reached, p50 and p99 in microseconds.
-
-    Requests that fail are no failure of the measurement here: a rate may well be too high.
-    """
-    steps = []
-    for run in report["runs"]:
-        for series in run["series"]:
-            if series["name"] != PRODUCE or series["latency"]["samples"] == 0:
-                continue
-            due_per_s = run["rate_target_per_s"]
-            steps.append({
-                "rate_per_s": due_per_s,
-                "reached": series["errors"] == 0 and held(series["records_per_s"], due_per_s),
-                "p50_us": series["latency"]["p50_us"], "p99_us": series["latency"]["p99_us"],
-            })
-    if not steps:
-        raise CannotMeasure("no step of the ladder was answered at all")
-    return sorted(steps, key=lambda step: step["rate_per_s"])

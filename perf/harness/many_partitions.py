@@ -9,13 +9,12 @@ from collections import defaultdict
 from kit import operations
 from kit.waiting import until
 
-from .bench import KAFKA_TITLE, Line, at_least, at_most, median
+from .bench import Line, at_least, at_most, median
 from .load_generator import PRODUCE, LoadGenerator, produce_arguments, series_of
 from .machine import check_descriptors, say
-from .processes import Broker
 
 PARTITIONS = 1000
-# Both brokers use some for each partition.
+# The broker uses some for each partition.
 DESCRIPTORS = 16_000
 PRODUCERS = 100
 RECORD_BYTES = 100
@@ -39,9 +38,8 @@ def run_load(bench, server, topic, name, seconds):
     arguments = produce_arguments(RECORD_BYTES, connections, [*pace, "--spread", "round-robin"], 0)
     generator = LoadGenerator(bench.broker, bench.cores.client)
     report = generator.run(PRODUCE, server.address, topic, *arguments, seconds=seconds, what=name)
-    if isinstance(server, Broker):
-        # What a load has left in the journal is written once more: at its cost, not the next one's.
-        until(lambda: unsettled_bytes(server) == 0, "the journal is settled", interval_s=1)
+    # What a load has left in the journal is written once more: at its cost, not the next one's.
+    until(lambda: unsettled_bytes(server) == 0, "the journal is settled", interval_s=1)
     return series_of(report, PRODUCE)
 
 
@@ -65,17 +63,16 @@ def measure_side(bench, server, samples):
 
 def measure_many(bench):
     check_descriptors(DESCRIPTORS)
-    sides = {side: defaultdict(list) for side in bench.brokers()}
+    samples = defaultdict(list)
     floor = []
     for number in range(1, bench.rounds + 1):
-        for side, start in bench.brokers().items():
-            say(f"{PARTITIONS} partitions against one, round {number} of {bench.rounds}: {side}")
-            with start() as server:
-                measure_side(bench, server, sides[side])
+        say(f"{PARTITIONS} partitions against one, round {number} of {bench.rounds}")
+        with bench.start_broker() as server:
+            measure_side(bench, server, samples)
         with bench.durable_server() as server:
             pace = ["--rate", RATE_PER_S, "--connections", RATE_CONNECTIONS, "--in-flight", 64]
             floor.append(bench.append("floor", server, "--size", LONE_BATCH_BYTES, *pace)["p99_us"])
-    return [*lines_of(sides), Line("", "  the raw server at 5,000 a second, p99", "us", floor)]
+    return [*lines_of(samples), Line("", "  the raw server at 5,000 a second, p99", "us", floor)]
 
 
 # Key, title, unit, load, metric, how it is judged, and against what.
@@ -95,18 +92,14 @@ ROWS = [
 ]
 
 
-def lines_of(sides):
+def lines_of(samples):
     lines = []
     for key, what, unit, load, metric, judge, limit in ROWS:
-        for side, samples in sides.items():
-            one, many = samples["one", load, metric], samples["many", load, metric]
-            is_absolute = metric == "written" or key == "many_partitions_cpu_us"
-            value = median(many) / (1 if is_absolute else median(one))
-            if side == "kafka":
-                lines.append(Line("", KAFKA_TITLE, unit, one, many, value))
-            else:
-                line = Line(key, what, unit, one, many, value)
-                lines.append(judge(line, value, limit) if judge else line)
+        one, many = samples["one", load, metric], samples["many", load, metric]
+        is_absolute = metric == "written" or key == "many_partitions_cpu_us"
+        value = median(many) / (1 if is_absolute else median(one))
+        line = Line(key, what, unit, one, many, value)
+        lines.append(judge(line, value, limit) if judge else line)
     lines[0].note = (
         f"floor column: one partition; bytes are per byte of a batch of {LONE_BATCH_BYTES}, "
         f"which has a record of {RECORD_BYTES}"

@@ -48,11 +48,11 @@ class Broker(Highwater):
 
     Failure = CannotMeasure
 
-    def __init__(self, binary, data_dir, first_core, cores, settings, ready=None):
+    def __init__(self, binary, data_dir, first_core, cores, settings):
         own = range(first_core, first_core + cores)
         super().__init__(
             binary, data_dir, free_port(), cores, [f"first_core={first_core}", *settings],
-            environment=OF_BROKERS, ready=ready, before=pinned(own),
+            environment=OF_BROKERS, before=pinned(own),
         )
 
     def told(self):

@@ -14,7 +14,7 @@ from kit import messages, pages, waiting
 from kit.connection import Connection
 from kit.kafka import delete_topic
 
-from . import jetstream, kafka, volumes, warm_kafka
+from . import jetstream, kafka, volumes
 from .bench import Bench, median
 from .machine import CannotMeasure, say
 from .processes import FloorServer
@@ -37,6 +37,10 @@ ROUNDS, VOLUMES = 3, volumes.NAMES
 PEERS = ("kafka", "nats")
 GENERATOR = "generator alone"
 WARM_UP_S_MAX = 75
+# Kafka is warm when so many windows have not been better, by this factor, than all before them.
+LEVEL_WINDOWS, GROWTH = 3, 1.1
+# Kafka is stopped while others are measured, which its controller must not take for a failure.
+TOLERATES_PAUSES = "broker.session.timeout.ms=3600000\n"
 Rounds = dict[str, list[Sample]]
 
 
@@ -75,13 +79,18 @@ class Kafka:
         return level_off(partial(self.window, volume, recordings[0], syncs=False), began)
 
 
+def has_levelled(rates: Sequence[float]) -> bool:
+    before, last = rates[:-LEVEL_WINDOWS], rates[-LEVEL_WINDOWS:]
+    return len(before) >= LEVEL_WINDOWS and max(last) <= GROWTH * max(before)
+
+
 def level_off(window: Callable[[], Sample], began: float) -> str:
     """Repeats a window until Kafka's rate stops growing. Returns a sentence for the report."""
     rates = list[float]()
-    while not warm_kafka.has_levelled(rates) and time.monotonic() - began < WARM_UP_S_MAX:
+    while not has_levelled(rates) and time.monotonic() - began < WARM_UP_S_MAX:
         rates.append(window().mb_per_s)
         say(f"Kafka warms up: {rates[-1]:,.0f} MB/s")
-    state = "had" if warm_kafka.has_levelled(rates) else "had **not**"
+    state = "had" if has_levelled(rates) else "had **not**"
     return f"Kafka's rate {state} levelled after a warm-up of {time.monotonic() - began:.0f} s"
 
 
@@ -92,8 +101,8 @@ def running_kafka(bench: Bench, mounted: Sequence[Volume]) -> Iterator[Kafka]:
     directories = ",".join(f"{it.path}/kafka" for it in mounted)
     properties = f"log.dirs={directories}\nmetadata.log.dir={home}/data\n"
     # Its default of 100 KiB would turn off the kernel's tuning, which the others have.
-    properties += f"socket.receive.buffer.bytes=-1\n{DELETES_AT_ONCE}{warm_kafka.PROPERTIES}"
-    with kafka.new_node(home, {bench.cores.server}, False, properties)() as server:
+    properties += f"socket.receive.buffer.bytes=-1\n{DELETES_AT_ONCE}{TOLERATES_PAUSES}"
+    with kafka.new_node(home, {bench.cores.server}, properties) as server:
         yield Kafka(bench, server)
         server.kill()
 

@@ -11,7 +11,6 @@ KEYS = [
     "durable_p99_9_ratio",
     "batched_write_ratio",
     "batched_durable_ratio",
-    "batched_over_kafka",
     "many_partitions",
     "many_partitions_batched",
     "many_partitions_cpu_us",

@@ -139,7 +139,7 @@ def measure(bench: Bench, _options: Namespace) -> list[Line]:
             one_round(bench, site, found)
         found["ours"] = consumed_per_cpu(bench, node, "--command-config", site.properties)
         found["error"].append(flood(bench, site, "consume"))
-    with kafka.new_node(work / "kafka", {bench.cores.server}, False, site=site)() as peer:
+    with kafka.new_node(work / "kafka", {bench.cores.server}, site=site) as peer:
         reach = ("-b", site.address, "--command-config", site.tls_properties())
         found["theirs"] = consumed_per_cpu(bench, peer, *reach)
     tls, consume, logins, flooded = (

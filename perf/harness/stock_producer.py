@@ -137,7 +137,7 @@ def measure(bench: Bench, options: Namespace) -> list[Line]:
     keys = (f"tls_{it}_file={site.directory}/node-1/server.pem" for it in ("cert", "key"))
     sets, tls = ["delete_retention_hours=0"], ("--command-config", site.tls_properties())
     with (
-        kafka.new_node(work / "kafka", {0, 1}, False, DELETES_AT_ONCE, site)() as peer,
+        kafka.new_node(work / "kafka", {0, 1}, DELETES_AT_ONCE, site) as peer,
         bench.start_broker(2, settings=[*sets, *site.listener("SSL", *keys)]) as node,
     ):
         for load in STANDALONE:

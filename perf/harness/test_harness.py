@@ -1,4 +1,4 @@
-"""Tests of the harness's own decisions: `python3 -m unittest discover -s perf/harness -t perf`."""
+"""Tests of the harness's own decisions."""
 
 import json
 import unittest
@@ -11,7 +11,7 @@ from harness.durable import busiest_core, forwarding_pair
 from harness import machine
 from harness.machine import ATTEMPTS, CannotMeasure, Noise
 from harness.report import KEYS, as_json, number, spread, table
-from harness.warm_kafka import has_levelled
+from harness.replay import has_levelled
 
 pytestmark = pytest.mark.middle
 
