@@ -8,8 +8,7 @@ a machine so slow that no requests share a write. System calls and devices are c
 import contextlib
 import functools
 from argparse import Namespace
-from collections.abc import Callable
-from pathlib import Path
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
@@ -21,30 +20,33 @@ from harness.machine import CannotMeasure
 from kit import machine
 from suite import needs
 
-pytestmark = [pytest.mark.middle, pytest.mark.needs(needs.RING, needs.VALGRIND)]
+pytestmark = [
+    pytest.mark.middle,
+    pytest.mark.needs(needs.RING, needs.VALGRIND, needs.CC),
+    pytest.mark.xdist_group("limits"),
+]
 
-CLEANUP = contextlib.ExitStack()
 
-
-@functools.cache
-def rig(binary: Path) -> Rig:
+@pytest.fixture(scope="module")
+def rig(args: Namespace) -> Iterator[Rig]:
     """On a loop device if possible, because the counts depend on a device's cache mode."""
-    work = CLEANUP.enter_context(machine.directory("limits"))
-    try:
-        return Rig(binary, work, CLEANUP.enter_context(volumes.mounted("ext4-memory", work, 768)))
-    except (CannotMeasure, OSError, RuntimeError) as failure:
-        print(f"    no loop device: {failure}")
-        return Rig(binary, work)
+    with machine.directory("limits") as work, contextlib.ExitStack() as stack:
+        volume = None
+        try:
+            volume = stack.enter_context(volumes.mounted("ext4-memory", work, 768))
+        except (CannotMeasure, OSError, RuntimeError) as failure:
+            print(f"    no loop device: {failure}")
+        yield Rig(args.binary, work, volume)
 
 
-def require_volume(args: Namespace) -> None:
-    if not rig(args.binary).volume:
+def require_volume(rig: Rig) -> None:
+    if not rig.volume:
         pytest.skip("it needs a loop device, and root to mount it")
 
 
 @functools.cache
-def counted(path: Callable[..., Any], binary: Path, *arguments: object) -> Any:
-    return path(rig(binary), *arguments)
+def counted(path: Callable[..., Any], rig: Rig, *arguments: object) -> Any:
+    return path(rig, *arguments)
 
 
 def at_most(what: str, counts: Counts, **limits: float) -> None:
@@ -58,51 +60,50 @@ def at_most(what: str, counts: Counts, **limits: float) -> None:
     assert not exceeded, f"{what} exceeds the limit on {', '.join(exceeded)}"
 
 
-def small_produce(args: Namespace) -> Counts:
-    return counted(cost_paths.small_produce, args.binary, 500)
+def small_produce(rig: Rig) -> Counts:
+    return counted(cost_paths.small_produce, rig, 500)
 
 
-def waiting_consumer(args: Namespace, shards: int) -> list[Counts]:
-    return counted(cost_paths.waiting_consumer, args.binary, shards, 2)
+def waiting_consumer(rig: Rig, shards: int) -> list[Counts]:
+    return counted(cost_paths.waiting_consumer, rig, shards, 2)
 
 
-def test_a_small_produce(args: Namespace) -> None:
-    at_most("1 KiB", small_produce(args), allocations=0.1, sleeps=8, copies=9)
+def test_a_small_produce(rig: Rig) -> None:
+    at_most("1 KiB", small_produce(rig), allocations=0.1, sleeps=8, copies=9)
 
 
-def test_a_large_produce_needs_no_new_memory(args: Namespace) -> None:
+def test_a_large_produce_needs_no_new_memory(rig: Rig) -> None:
     # The C library still zeroes padding: up to a block for the write, and two for the ledger.
-    at_most("4 shards", counted(cost_paths.large_produce, args.binary, 4), copies=1.3,
+    at_most("4 shards", counted(cost_paths.large_produce, rig, 4), copies=1.3,
             allocations=0.05, page_faults=1, zeroed=0.1, reported_zeroed=0)
 
 
-def test_large_batches_are_received_in_place(args: Namespace) -> None:
-    at_most("1 MiB", counted(cost_paths.largest_produce, args.binary), copies=0.1)
-    at_most("124 KiB, TLS", counted(cost_paths.large_produce, args.binary, 1, True), copies=3)
+def test_large_batches_are_received_in_place(rig: Rig) -> None:
+    at_most("1 MiB", counted(cost_paths.largest_produce, rig), copies=0.1)
+    at_most("124 KiB, TLS", counted(cost_paths.large_produce, rig, 1, True), copies=3)
 
 
-def test_followers_receive_large_batches_in_place(args: Namespace) -> None:
-    require_volume(args)
-    shared = rig(args.binary)
-    assert shared.volume
-    for counts in cost_paths.replicated_produce(shared, [shared.volume] * 3, 80, 256)[1:]:
+def test_followers_receive_large_batches_in_place(rig: Rig) -> None:
+    require_volume(rig)
+    assert rig.volume
+    for counts in cost_paths.replicated_produce(rig, [rig.volume] * 3, 80, 256)[1:]:
         at_most("256 KiB", counts, copies=0.1)
 
 
-def test_default_batches_are_copied_and_written_twice(args: Namespace) -> None:
-    require_volume(args)
+def test_default_batches_are_copied_and_written_twice(rig: Rig) -> None:
+    require_volume(rig)
     # A debug build also moves large futures through the C library, once for each request.
-    at_most("15 KiB", counted(cost_paths.default_batches, args.binary, 8000), reported_copies=2.1,
+    at_most("15 KiB", counted(cost_paths.default_batches, rig, 8000), reported_copies=2.1,
             copies=2.5, device_bytes=2.1, commits=0.05)
 
 
-def test_a_fetch_from_the_tail_cache_is_not_copied(args: Namespace) -> None:
-    at_most("4 shards", counted(cost_paths.tail_fetch, args.binary, 4), copies=0.01)
+def test_a_fetch_from_the_tail_cache_is_not_copied(rig: Rig) -> None:
+    at_most("4 shards", counted(cost_paths.tail_fetch, rig, 4), copies=0.01)
 
 
-def test_a_waiting_consumer_involves_only_the_owner(args: Namespace) -> None:
+def test_a_waiting_consumer_involves_only_the_owner(rig: Rig) -> None:
     for shards in (8, 64):
-        consumed, alone = waiting_consumer(args, shards)
+        consumed, alone = waiting_consumer(rig, shards)
         assert alone.get("messages", 0) > 1, "forwarded produces count no cross-core messages"
         at_most(f"a record to a waiting consumer, cores={shards}", consumed, messages=4)
     # With fewer shards the journal takes some records, and its copies depend on timing.
@@ -110,27 +111,27 @@ def test_a_waiting_consumer_involves_only_the_owner(args: Namespace) -> None:
     at_most("beyond the produce, cores=64", added, reported_copies=0.05)
 
 
-def test_idle_partitions_in_a_session_cost_little(args: Namespace) -> None:
-    one, many = counted(cost_paths.instructions_per_record, args.binary, 8)
+def test_idle_partitions_in_a_session_cost_little(rig: Rig) -> None:
+    one, many = counted(cost_paths.instructions_per_record, rig, 8)
     at_most(f"{many:,.0f} instructions over {one:,.0f}", {"times": many / one}, times=1.1)
 
 
-def test_system_calls(args: Namespace) -> None:
-    require_volume(args)
+def test_system_calls(rig: Rig) -> None:
+    require_volume(rig)
     if obstacle := counters.tracing_obstacle():
         pytest.skip(obstacle)
-    at_most("1 KiB", small_produce(args), system_calls=7)
-    for name, counts in zip(("first", "later"), counted(cost_paths.file_fetch, args.binary),
+    at_most("1 KiB", small_produce(rig), system_calls=7)
+    for name, counts in zip(("first", "later"), counted(cost_paths.file_fetch, rig),
                             strict=True):
         at_most(f"1 MiB from a file, {name} read", counts, system_calls=15)
-    at_most("64 connections", counted(cost_paths.simultaneous_produces, args.binary, 30),
+    at_most("64 connections", counted(cost_paths.simultaneous_produces, rig, 30),
             system_calls=0.2)
     for shards in (1, 8, 64):
-        consumed, _ = waiting_consumer(args, shards)
+        consumed, _ = waiting_consumer(rig, shards)
         at_most(f"a record to a waiting consumer, cores={shards}", consumed, system_calls=25)
 
 
-def test_device_writes(args: Namespace) -> None:
-    require_volume(args)
-    counts = counted(cost_paths.large_produce, args.binary, 1)
+def test_device_writes(rig: Rig) -> None:
+    require_volume(rig)
+    counts = counted(cost_paths.large_produce, rig, 1)
     at_most("124 KiB on ext4", counts, device_bytes=1.3, device_writes=5.5, commits=1.1)
