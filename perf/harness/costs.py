@@ -1,4 +1,4 @@
-"""`perf/run costs`: the table of what a request costs. `perf/limits` keeps limits on its counts."""
+"""`perf/run costs`: the table of what a request costs. test_limits.py limits its counts."""
 
 from argparse import Namespace
 from collections.abc import Iterator, Sequence

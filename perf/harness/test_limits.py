@@ -30,7 +30,8 @@ pytestmark = [
 @pytest.fixture(scope="module")
 def rig(args: Namespace) -> Iterator[Rig]:
     """On a loop device if possible, because the counts depend on a device's cache mode."""
-    with machine.directory("limits") as work, contextlib.ExitStack() as stack:
+    with volumes.restoring_mounts(), contextlib.ExitStack() as stack:
+        work = stack.enter_context(machine.directory("limits"))
         volume = None
         try:
             volume = stack.enter_context(volumes.mounted("ext4-memory", work, 768))

@@ -18,7 +18,7 @@ from .machine import CannotMeasure
 NAMES = ("ext4-disk", "xfs-disk", "ext4-memory", "xfs-memory")
 MIB = 1 << 20
 LIBC = ctypes.CDLL(None, use_errno=True)
-CLONE_NEWNS = 0x20000
+CLONE_FS, CLONE_NEWNS = 0x200, 0x20000
 LOOP_CTL_ADD, LOOP_CTL_REMOVE = 0x4C80, 0x4C81
 # Neither may punch holes into the image, or initialise itself during a measurement.
 MKFS = {
@@ -33,6 +33,22 @@ def make_mounts_private() -> None:
     if LIBC.unshare(CLONE_NEWNS) != 0:
         raise CannotMeasure(f"mounting needs root: {os.strerror(ctypes.get_errno())}")
     machine.run("mount", "--make-rprivate", "/")
+
+
+@contextlib.contextmanager
+def restoring_mounts() -> Iterator[None]:
+    """Undoes `make_mounts_private`, whose copies would keep other processes' mounts busy."""
+    directory = Path.cwd()
+    with open("/proc/thread-self/ns/mnt", "rb") as original:
+        try:
+            yield
+        finally:
+            if make_mounts_private.cache_info().currsize:
+                make_mounts_private.cache_clear()
+                # setns rejects a thread that shares its working directory, and then resets it.
+                if LIBC.unshare(CLONE_FS) or LIBC.setns(original.fileno(), CLONE_NEWNS):
+                    raise OSError(ctypes.get_errno(), "cannot restore the mount namespace")
+                os.chdir(directory)
 
 
 @dataclass(frozen=True)
