@@ -9,13 +9,17 @@ clean stop.
 import base64
 import itertools
 import json
-import tomllib
+import sys
 import zlib
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from kit.records import crc32c
-from storage.storage_document import Content, Difference, read_document
+from storage.storage_document import Content, Difference, crc32c, read_document
+
+if sys.version_info >= (3, 11):
+    import tomllib
+else:
+    import tomli as tomllib  # It comes with pytest.
 
 BLOCK = 4096
 BLANK = bytes(BLOCK)

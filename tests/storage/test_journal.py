@@ -2,7 +2,7 @@
 
 Every record has to be served as it was sent, or be answered with KAFKA_STORAGE_ERROR; none of its
 offsets is given out again, and `log verify` tells the same beforehand. Where HIGHWATER_OLD names
-the binary of a version without a journal, the ways from it and back to it are tried as well.
+a binary without a journal, such as that of 0ba8123, the ways from it and back to it are tried too.
 """
 
 import os

@@ -396,6 +396,7 @@ def test_the_example_in_the_document_is_a_metadata_record():
 
 def compare_with_dump(args, directory, known):
     """How many fields `log dump` shows."""
+    known = {path: set(fields) for path, fields in known.items()}
     path, compared = None, 0
     for line in commands.output(args.binary, "log", "dump", directory, "--bytes").splitlines():
         if name := re.match(r"file +path=(\S+)", line):
