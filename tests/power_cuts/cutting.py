@@ -29,9 +29,9 @@ PACKAGES = {
     "xfs": (Package("/sbin/mkfs.xfs", "xfsprogs"),),
     "btrfs": (Package("/sbin/mkfs.btrfs", "btrfs-progs"),),
 }
-# One run at a time: each keeps its disks in memory, and the first downloads the guest's kernel.
+# Each run keeps its disks in memory. On a busy machine, an emulated broker acknowledges nothing.
 MARKS = [
-    pytest.mark.full, pytest.mark.xdist_group("power-cuts"), pytest.mark.timeout(3600),
+    pytest.mark.full, pytest.mark.alone, pytest.mark.timeout(3600),
     pytest.mark.needs(ROOT_USER, Package("/sbin/mkfs.ext4", "e2fsprogs")),
 ]
 
@@ -68,7 +68,7 @@ def cut_power(
 
     barrier = barrier_of(recording.facts)
     print(f"{system.name} on {setup_name}, barrier {barrier!r}: {total}")
-    assert total.acknowledged, "no cut came after an acknowledgement"
+    assert total.acknowledged, "no cut came after an acknowledgement; raise TEST_LOAD_SECONDS"
     return total, barrier
 
 
