@@ -85,7 +85,7 @@ def test_an_older_write_in_doubt_never_overwrites_a_newer_one_that_is_there(dire
     assert story.contents(4, 1) == {"b"}
 
 
-def test_a_newer_write_in_doubt_leaves_the_older_one_or_itdirectory(directory):
+def test_a_newer_write_in_doubt_leaves_the_older_one_or_itself(directory):
     story = Story(
         directory, write(1, 0, "a"), done(1), flush(2), done(2), write(3, 0, "b"), done(3),
     )
