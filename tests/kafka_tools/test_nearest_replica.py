@@ -133,6 +133,9 @@ def check(cluster, directory):
     wait_until_whole(cluster)
     leader = leader_of(cluster)
     follower = leader % NODES + 1
+
+    # `topic describe` has read records from the leader.
+    before = {node: sent(one)[0] for node, one in cluster.nodes.items()}
     with contextlib.ExitStack() as stack:
         commanded = consumers(cluster, RACKS[follower - 1]).items()
         readers = [
@@ -142,8 +145,8 @@ def check(cluster, directory):
             reader.wait_for(load.lines)
         for node, one in cluster.nodes.items():
             of_all, as_follower = sent(one)
-            is_right = of_all == as_follower and (as_follower > 0) == (node == follower)
-            assert is_right, f"node {node} sent {of_all} bytes, {as_follower} of them as a follower"
+            assert of_all - before[node] == as_follower, f"node {node}"
+            assert (as_follower > 0) == (node == follower)
         with load:
             check_loss(cluster, load, readers, follower)
             until(lambda: sent(cluster[follower])[1] > 0, "consumers come back to it", LIMIT_S)
