@@ -10,30 +10,33 @@ its defaults, a new producer each round. Checked:
   - after each round, tiered topics have their records, some only in the bucket, and upload more;
     the binary of that round verifies the bucket, and in the end the bucket is restored
 
-With an old binary a second cluster begins on that, and goes to the new one and back round by round.
+A second cluster begins on the last release, and goes to the new binary and back round by round.
 In the end `highwater cluster upgrade` makes it final: it has to refuse while a node is old or gone,
 and after it the old binary must not become ready.
 
 Printed, and not judged: p99.9 of how long records waited during the rounds, and between them.
+TEST_ROUNDS is the number of rounds.
 """
 
 import contextlib
 import json
-import os
 import re
-import sys
 import time
 
+import pytest
+
 from clusters import replicas
-from kit import binary, machine, packages
-from kit.checks import Tally, parser, reason
+from clusters.unequal_cluster import UnequalCluster
+from compatibility.releases import LAST
+from kit import machine
 from kit.cluster import NODES
 from kit.records import record_batch
 from kit.topic import Topic
 from tiering.tiered_history import History
 from timing.producers import Producer, during, librdkafka, waited_ms
 from timing.restarts import restart, roll
-from clusters.unequal_cluster import UnequalCluster
+
+pytestmark = pytest.mark.full
 
 TOPIC, PARTITIONS = "orders", 18
 # Both releases have to agree on the core of each partition, on nodes of any size.
@@ -84,20 +87,16 @@ def loaded(args, program):
     ):
         # What reads the directories in the end.
         cluster.binary = args.binary
-        try:
-            history = History(directory / "bucket")
-            history.create(cluster[1])
-            history.commit(cluster[1])
-            load = Load(Topic(args.binary, cluster, TOPIC, PARTITIONS), history)
-            yield load
-            twice = load.check()
-            replicas.wait_until_equal(cluster, TOPIC)
-            cluster.stop()
-            replicas.compare(cluster, TOPIC, PARTITIONS)
-            history.require_restorable(args.binary)
-        except BaseException:
-            print(f"{cluster.said()}\ndata are kept in {directory}", file=sys.stderr)
-            raise
+        history = History(directory / "bucket")
+        history.create(cluster[1])
+        history.commit(cluster[1])
+        load = Load(Topic(args.binary, cluster, TOPIC, PARTITIONS), history)
+        yield load
+        twice = load.check()
+        replicas.wait_until_equal(cluster, TOPIC)
+        cluster.stop()
+        replicas.compare(cluster, TOPIC, PARTITIONS)
+        history.require_restorable(args.binary)
     print(f"  {len(load.records)} records: none failed, none lost, {twice} twice, replicas equal")
 
 
@@ -115,20 +114,21 @@ def run_rounds(load, rounds, turns):
     print(f"  p99.9 {busy_ms:.1f} ms, quiet {quiet_ms:.1f} ms: {busy_ms / quiet_ms:.1f} times")
 
 
-def restarts(args):
+def test_rolling_restarts(args, size):
     with loaded(args, args.binary) as load:
-        run_rounds(load, args.rounds, [("restart", args.binary)])
+        run_rounds(load, size("TEST_ROUNDS", 2, 2), [("restart", args.binary)])
 
 
-def upgrades(args):
-    with loaded(args, args.old) as load:
-        turns = [("old to new", args.binary), ("new to old", args.old)]
+@pytest.mark.needs(LAST)
+def test_rolling_upgrades(args, size):
+    with loaded(args, LAST.binary) as load:
+        turns = [("old to new", args.binary), ("new to old", LAST.binary)]
         # An odd number ends with the new one.
-        run_rounds(load, args.rounds | 1, turns)
+        run_rounds(load, size("TEST_ROUNDS", 2, 2) | 1, turns)
         # Until the upgrade is final, the old release can also restore what the new one uploads.
         cluster = load.topic.cluster
         cluster.stop()
-        load.history.require_restorable(args.old)
+        load.history.require_restorable(LAST.binary)
         cluster.start_again(list(cluster.nodes))
         load.topic.wait_until_in_sync()
 
@@ -148,7 +148,7 @@ def finalise(args, topic, node):
     if planned["from"] == planned["to"]:
         print(f"  both binaries have cluster.version {planned['to']}: nothing to make final")
         return
-    restart(topic, node, args.old)
+    restart(topic, node, LAST.binary)
     check_upgrade_is_refused(topic, node)
     restart(topic, node, args.binary)
     server.stop()
@@ -162,7 +162,7 @@ def finalise(args, topic, node):
     later = Topic(args.binary, topic.cluster, "later", PARTITIONS, configs=[ALL_REPLICAS])
     later.write(record_batch())
     server.stop()
-    check_start_is_refused(server, args.old)
+    check_start_is_refused(server, LAST.binary)
     server.binary = args.binary
     server.start_again()
     topic.wait_until_in_sync()
@@ -188,49 +188,3 @@ def check_start_is_refused(server, old):
     # The release of version 2 takes a later vote for a damaged one.
     reasons = ("newer version", "the file vote", "speaks versions", "says format version")
     assert any(reason in said for reason in reasons), f"the old binary gave no reason:\n{said}"
-
-
-def build(revision):
-    """The binary of a commit; it is kept below Cargo's target directory."""
-    words = ["git", "rev-parse", "--verify", "--short", f"{revision}^{{commit}}"]
-    commit = packages.run(words, cwd=binary.ROOT).strip()
-    home = binary.target_dir() / "highwater-old"
-    built = home / f"highwater-{commit}"
-    if not built.exists():
-        packages.say(f"building {commit} into {home}")
-        home.mkdir(parents=True, exist_ok=True)
-        with machine.directory("source", where=home) as source:
-            archive = source / "source.tar"
-            packages.run(["git", "archive", "--output", archive, commit], cwd=binary.ROOT)
-            # With the commit's times cargo could take what it built of another one for newer.
-            packages.run(["tar", "--extract", "--touch", "--file", archive], cwd=source)
-            packages.run(
-                ["cargo", "build", "--release", "--locked", "--package", "highwater-node"],
-                cwd=source, env=os.environ | {"CARGO_TARGET_DIR": str(home)},
-            )
-        (home / "release" / "highwater").rename(built)
-    return built
-
-
-def main():
-    words = parser(__doc__)
-    binary.add_option(words)
-    words.add_argument("--rounds", type=int, default=20, help="of each kind (default 20)")
-    old = words.add_mutually_exclusive_group()
-    old.add_argument("--old", type=binary.existing, metavar="BINARY", help="upgrade from this one")
-    old.add_argument("--old-commit", metavar="REV", help="the same, built from a commit")
-    args = words.parse_args()
-    if args.rounds < 1:
-        words.error(f"--rounds is {args.rounds}; allowed is 1 or more")
-    if args.old_commit:
-        args.old = build(args.old_commit)
-    tally = Tally("rolling")
-    for check in (restarts, upgrades) if args.old else (restarts,):
-        print(f"rolling {check.__name__}", flush=True)
-        failure, seconds = tally.attempt(check, args)
-        print(f"  FAIL: {reason(failure)}" if failure else f"  ok, {seconds:.1f} s", flush=True)
-    tally.finish()
-
-
-if __name__ == "__main__":
-    main()

@@ -3,10 +3,9 @@
 librdkafka turns each order into two invoice lines, and adds those up in a compacted topic. Each
 round kills three nodes under load, deletes their disks, and restores a new cluster from SeaweedFS.
 There each stage's output must match its group's offsets, and the job resumes. The last round is a
-planned move, which must lose nothing. It needs root, for a network namespace.
+planned move, which must lose nothing. TEST_ROUNDS is the number of disasters.
 """
 
-import argparse
 import contextlib
 import json
 import math
@@ -21,11 +20,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from kit import binary, checks, commands, machine, operations
+import pytest
+
+from kit import binary, commands, operations
 from kit.bucket import Store, seaweedfs
 from kit.cluster import Cluster
 from kit.procedures import command, metric
 from kit.waiting import until
+from suite import needs
 from confluent_kafka import (
     OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition,
 )
@@ -160,8 +162,10 @@ def run_job(address: str) -> None:
 
 @contextlib.contextmanager
 def job_on(cluster: Cluster) -> Iterator[Any]:
-    words = [sys.executable, __file__, "--binary", cluster.binary, "--job", cluster.address]
-    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as job:
+    with subprocess.Popen(
+        [sys.executable, "-B", "-m", __name__, cluster.address], cwd=binary.ROOT / "tests",
+        stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+    ) as job:
         try:
             yield job
         finally:
@@ -241,16 +245,16 @@ def load_and_destroy(cluster: Cluster, is_planned: bool, costs: Counter[str]) ->
     return covered
 
 
-def scenario(args: Any, directory: Path, store: Store) -> None:
+def scenario(args: Any, directory: Path, store: Store, rounds: int) -> None:
     bucket = store.settings(is_direct=True)
     flags = [f"--set={it}" for it in bucket]
     costs: Counter[str] = Counter()
     covered = 0
 
     # The first cluster is new, and the last one follows the planned move.
-    for number in range(args.rounds + 2):
+    for number in range(rounds + 2):
         sets = [*SETTINGS, *bucket]
-        with Cluster(args.binary, directory / str(number), args.cores, sets) as cluster:
+        with Cluster(args.binary, directory / str(number), 2, sets) as cluster:
             if number == 0:
                 for topic, setting in TOPICS.items():
                     command(cluster, "topic", "create", topic, "-p", len(PARTITIONS),
@@ -261,28 +265,23 @@ def scenario(args: Any, directory: Path, store: Store) -> None:
                 total = audit(cluster.address)
                 assert total >= covered, f"{total} is restored, but the checkpoint had {covered}"
                 print(f"restore {number}: the totals are right, and add up to {total}", flush=True)
-            if number <= args.rounds:
-                covered = load_and_destroy(cluster, number == args.rounds, costs)
+            if number <= rounds:
+                covered = load_and_destroy(cluster, number == rounds, costs)
 
     commands.output(args.binary, "tier", "verify", *flags)
     hold_ms = 1000 * costs["hold_seconds_total"] / costs["holds_total"]
-    print(f"tiering_disasters: {args.rounds} disasters and a planned move; a checkpoint held "
+    print(f"tiering_disasters: {rounds} disasters and a planned move; a checkpoint held "
           f"commits for {hold_ms:.1f} ms on average ({costs['holds_total']:.0f} holds of cores, "
           f"{costs['failures_total']:.0f} repeated attempts)")
 
 
-def main() -> None:
-    words = checks.parser(__doc__)
-    binary.add_option(words)
-    words.add_argument("--rounds", type=int, default=20, help="disasters")
-    words.add_argument("--cores", type=int, default=2)
-    words.add_argument("--job", help=argparse.SUPPRESS)
-    args = words.parse_args()
-    if args.job:
-        return run_job(args.job)
-    with machine.directory("disasters", keep_failed=True) as path, seaweedfs(path) as store:
-        return scenario(args, path, store)
+@pytest.mark.full
+@pytest.mark.timeout(3600)
+@pytest.mark.needs(needs.ROOT_USER, *needs.SEAWEEDFS)
+def test_tiering_disasters(args: Any, size: Any, directory: Path) -> None:
+    with seaweedfs(directory) as store:
+        scenario(args, directory, store, size("TEST_ROUNDS", 20, 20))
 
 
 if __name__ == "__main__":
-    main()
+    run_job(sys.argv[1])
