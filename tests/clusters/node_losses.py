@@ -86,6 +86,10 @@ class OnDisks(Loss):
     """Each node has a disk of its own."""
 
     def start(self, make_cluster, directory):
+        self.mount(directory)
+        return make_cluster(directory)
+
+    def mount(self, directory):
         self.stack.enter_context(disks.shared(directory))
         for node in range(1, self.size + 1):
             image, mount_point = directory / f"disk-{node}", directory / str(node)
@@ -97,7 +101,6 @@ class OnDisks(Loss):
             self.stack.enter_context(disks.mounted(device, "ext4", mount_point))
             # A mount point has a directory of its file system in it, which no node would take.
             (mount_point / "lost+found").rmdir()
-        return make_cluster(directory)
 
 
 class Stall(OnDisks):

@@ -62,3 +62,18 @@ def read(path):
     """All operations; a line that is still being written is none."""
     with path.open(encoding="utf-8") as lines:
         return [parse(line) for line in lines if line.endswith("\n")]
+
+
+class Tail:
+    """Follows a file that another process appends to."""
+
+    def __init__(self, path):
+        self.path, self.position = path, 0
+
+    def lines(self):
+        """The complete lines since the last call."""
+        with self.path.open("rb") as file:
+            file.seek(self.position)
+            lines = file.read().split(b"\n")[:-1]
+        self.position += sum(len(line) + 1 for line in lines)
+        return [line.decode() for line in lines]

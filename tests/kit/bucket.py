@@ -132,6 +132,20 @@ class Store:
                 return found
 
 
+class Directory:
+    """A bucket in a directory, for tests that do not need S3."""
+
+    def __init__(self, path: Path) -> None:
+        path.mkdir()
+        self.path = path
+
+    def settings(self) -> list[str]:
+        return [f"tier_url=file://{self.path}"]
+
+    def keys(self) -> list[str]:
+        return sorted(str(it) for it in self.path.rglob("*") if it.is_file())
+
+
 @contextlib.contextmanager
 def seaweedfs(directory: Path) -> Iterator[Store]:
     """Start every node after this, in the same thread."""

@@ -29,9 +29,9 @@ class Place:
     prefix: tuple = ()
 
 
-def loopback_places(port):
+def loopback_places(port, nodes=NODES):
     """One for each node; the others reach it on the next port."""
-    hosts = map(host_of, range(1, NODES + 1))
+    hosts = map(host_of, range(1, nodes + 1))
     return [Place(host, port, f"{host}:{port + 1}") for host in hosts]
 
 
@@ -69,14 +69,15 @@ class Nodes:
     """
 
     def __init__(self, directory, places):
-        self.data_dirs = [directory / str(node) for node in range(1, NODES + 1)]
+        ids = range(1, len(places) + 1)
+        self.data_dirs = [directory / str(node) for node in ids]
         self.nodes, self.stack = {}, contextlib.ExitStack()
 
         def begin(node):
             self.nodes[node] = self.begin(node, places[node - 1], self.data_dirs[node - 1])
 
         try:
-            all_at_once(begin, range(1, NODES + 1))
+            all_at_once(begin, ids)
         except BaseException:
             self.kill()
             raise
@@ -154,4 +155,3 @@ class Cluster(Nodes):
             },
             command=(*place.prefix, self.binary) if place.prefix else (),
         )
-

@@ -70,6 +70,12 @@ class Network:
             run("ip", "-n", space, "address", "add", f"{self.subnet}.{host}/25", "dev", bridge)
             run("ip", "-n", space, "link", "set", bridge, "up")
 
+    def route_to_other_networks(self):
+        """Nodes become clients of the other networks, if the namespace around them forwards."""
+        for node in self.nodes:
+            route = ("route", "add", "10.0.0.0/8", "via", f"{self.subnet}.{CLIENTS_HOST}")
+            run("ip", "-n", f"{self.name}n{node}", *route)
+
     def places(self):
         """Where the nodes of a cluster run."""
         return [
@@ -103,9 +109,12 @@ class Network:
         rules = ["flush ruleset", "add table inet loss"]
         rules.append("add chain inet loss input { type filter hook input priority 0; }")
         for sender, percent in missed.items():
-            host = CLIENTS_HOST if sender == CLIENTS else PEERS_OFFSET + sender
+            if sender == CLIENTS:
+                source = f"iifname {self.clients}"
+            else:
+                source = f"ip saddr {self.subnet}.{PEERS_OFFSET + sender}"
             some = f"numgen random mod 100 < {percent} " if percent < 100 else ""
-            rules.append(f"add rule inet loss input ip saddr {self.subnet}.{host} {some}drop")
+            rules.append(f"add rule inet loss input {source} {some}drop")
         run("ip", "netns", "exec", f"{self.name}n{node}", "nft", "; ".join(rules))
 
     @contextlib.contextmanager

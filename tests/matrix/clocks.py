@@ -4,8 +4,6 @@ import dataclasses
 import platform
 from pathlib import Path
 
-from kit import packages
-
 LIBRARY = Path(f"/usr/lib/{platform.machine()}-linux-gnu/faketime/libfaketime.so.1")
 
 
@@ -13,8 +11,6 @@ class Clocks:
     """Of the nodes 1, 2, ... of a cluster."""
 
     def __init__(self, directory):
-        if not LIBRARY.exists():
-            packages.apt_install("libfaketime")
         self.directory = directory
 
     def file(self, node):

@@ -16,6 +16,7 @@ import subprocess
 import sys
 from collections.abc import Iterable
 
+from kit.binary import ROOT
 from kit.cluster import Place
 
 CHUNK_BYTES = 1 << 16
@@ -93,7 +94,7 @@ class Relay:
         self.host, self.targets = host, dict(enumerate(places, 1))
         targets = json.dumps([(place.host, place.port) for place in places])
         self.process = subprocess.Popen(
-            [*prefix, sys.executable, "-B", __file__, host, targets],
+            [*prefix, sys.executable, "-B", "-m", __name__, host, targets], cwd=ROOT / "tests",
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
         )
         self.ports = dict(enumerate(json.loads(self._line()), 1))

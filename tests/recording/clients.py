@@ -29,6 +29,7 @@ class Clients:
         for role, program in zip(roles, for_roles(programs, roles, seed), strict=True):
             self._start(role, program)
         self.idle = [self._path(process) for process in range(len(roles))]
+        self.tails = [files.Tail(path) for path in self.idle]
 
     def _path(self, process, ending="jsonl"):
         return self.directory / f"client-{process}.{ending}"
@@ -55,6 +56,10 @@ class Clients:
 
         self.idle = [path for path in self.idle if is_idle(path)]
         return not self.idle
+
+    def news(self, process):
+        """The operations of a client since the last call."""
+        return map(files.parse, self.tails[process].lines())
 
     def check(self):
         """Fails if one has ended already."""

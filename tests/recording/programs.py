@@ -40,12 +40,11 @@ def java():
 
 
 def highwater():
-    words = ["--release", "--package", "highwater-bench", "--example", "recording"]
-    packages.run(["cargo", "build", *words], cwd=binary.ROOT)
-    return [binary.target_dir() / "release" / "examples" / "recording"]
+    """It is built with the Rust tests."""
+    return [binary.target_dir() / "quick" / "examples" / "recording"]
 
 
-# By the names that --clients takes. Each is made ready once.
+# By the names that TEST_CLIENTS takes. Each is made ready once.
 PROGRAMS = {
     "librdkafka": functools.cache(librdkafka), "java": functools.cache(java),
     "highwater": functools.cache(highwater),

@@ -2,7 +2,15 @@
 
 import contextlib
 import json
+import os
 import time
+from pathlib import Path
+
+
+def login():
+    """librdkafka's settings for a cluster of `kit.secure_clients`, if there is one."""
+    text = Path(os.environ["KCAT_CONFIG"]).read_text() if "SECURE_PORT" in os.environ else ""
+    return dict(line.split("=", 1) for line in text.splitlines())
 
 
 class Unknown(Exception):

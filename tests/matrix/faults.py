@@ -1,9 +1,7 @@
-"""What happens to a cluster while clients use it: a mix of faults that changes every few seconds.
+"""The kinds of fault that `cell` injects into a cluster while clients use it.
 
-A mix has one fault or several: nodes are taken away in one of the ways of `node_losses`, packets
-between them get lost or are late, responses are delayed, clocks jump, partitions move. One in four
-is none at all: what was wrong before shows when everything is well again. After the last one
-everything is given back.
+Nodes are taken away in one of the ways of `node_losses`, packets between them get lost or are late,
+responses are delayed, clocks jump, partitions move, clients are killed, the bucket fails.
 """
 
 import contextlib
@@ -13,15 +11,14 @@ import signal
 import subprocess
 import time
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import NamedTuple
 
-from kit import commands, kafka
-from kit.cluster import NODES, Cluster
+from clusters.node_losses import loss_of
+from kit import commands, kafka, procedures
+from kit.cluster import NODES
 from kit.network import CLIENTS
-from matrix.relay import Relay
 
-NOTHING_SHARE = 0.25
-STEP_S = (0.5, 4)
 LOSS_PERCENT = (5, 40)
 # Less than the load needs, and waits on both sides of the time after which others lead.
 KILOBITS_PER_SECOND, DELAY_MS_MAX = (50, 500), (100, 1500)
@@ -93,31 +90,51 @@ def links_between(left: list[int], right: list[int]) -> list[tuple[int, int]]:
 SHAPES = (alone, bridge, deaf, mute, one_way, ring, apart, without_clients)
 
 
+class Fault(NamedTuple):
+    name: str
+    told: str
+    # The node whose partitions need other leaders.
+    absent: int | None = None
+    # The only activity of the load that has to go on. By default all have to.
+    activity: str | None = None
+
+
 class Faults:
-    """A kind of them."""
+    """A kind of them, at one `stage.Site`."""
 
-    # For each disk that had to be replaced, why.
-    new_disks = ()
+    def __init__(self, site, load):
+        self.site, self.load = site, load
+        self.cluster, self.network, self.relay = site.cluster, site.network, site.relay
 
-    def begin(self, rng):
-        """Its name and what it does, or None when it can do nothing now."""
-        raise NotImplementedError
+    def tolerated(self, _rng):
+        """Begins and yields each `Fault` during which the load has to make progress. The caller
+        ends it, and waits for a healthy cluster before it takes the next."""
+        return ()
+
+    def begin(self, _rng):
+        """Joins a mix. Returns its name and what it does, or None when it can do nothing now."""
 
     def end(self):
         """The mix is over, whether this kind was in it or not."""
 
     def settle(self):
-        """The last mix is over."""
+        """The last mix of a round is over."""
 
 
 class NodeFaults(Faults):
     """Nodes that are gone for a while: one of them half of the time, else some or all."""
 
-    def __init__(self, losses, cluster):
-        self.losses, self.cluster = losses, cluster
+    def __init__(self, site, load, ways):
+        super().__init__(site, load)
+        self.losses = [loss_of(way, len(self.cluster.nodes)) for way in ways]
         self.taken = None
         # Nodes that were killed are ready when they hear each other: nobody waits for that.
-        self.pool, self.returning = ThreadPoolExecutor(1), None
+        self.pool, self.returning = load.pool, None
+
+    def tolerated(self, rng):
+        if len(self.cluster.nodes) >= NODES:
+            node = rng.choice(list(self.cluster.nodes))
+            yield Fault(*self.take(rng.choice(self.losses), [node]), absent=node)
 
     def begin(self, rng):
         """What it does, or None when nodes are still on their way back."""
@@ -125,11 +142,12 @@ class NodeFaults(Faults):
             return None
         self.settle()
         ids = list(self.cluster.nodes)
-        for node in ids:
-            assert self.cluster[node].is_running(), f"node {node} has ended by itself"
-        loss = rng.choice(self.losses)
         count = 1 if rng.random() < 0.5 else rng.choice(ids)
-        nodes = sorted(rng.sample(ids, count))
+        return self.take(rng.choice(self.losses), sorted(rng.sample(ids, count)))
+
+    def take(self, loss, nodes):
+        for node, server in self.cluster.nodes.items():
+            assert server.is_running(), f"node {node} has ended by itself:\n{server.output.tail()}"
         for node in nodes:
             loss.take(self.cluster, node)
         self.taken = loss, nodes
@@ -147,11 +165,56 @@ class NodeFaults(Faults):
             self.returning.result()
 
 
+class Upgrade(NodeFaults):
+    """A rolling upgrade to the binary under test, which is then made final."""
+
+    def __init__(self, site, load):
+        super().__init__(site, load, ["leave"])
+
+    def tolerated(self, _rng):
+        new = self.load.stage.binary
+        if self.cluster.binary == new:
+            return
+        for node, server in self.cluster.nodes.items():
+            self.take(self.losses[0], [node])
+            server.binary = new
+            yield Fault("upgrade", f"node {node}", absent=node)
+
+        # The controller may still have to hear of the last start.
+        self.cluster.binary = new
+        finalise = partial(procedures.command, self.cluster, "cluster", "upgrade")
+        yield Fault("finalise", self.cluster[1].attempt(finalise, "upgrade").strip())
+
+
+class ClientFaults(Faults):
+    """A client's process is killed and restarted."""
+
+    def begin(self, rng):
+        # One that has not worked since its last start would have nothing to lose.
+        working = [program for program in self.load.programs if program.has_worked()]
+        if not working:
+            return None
+        program = rng.choice(working)
+        program.kill()
+        program.start()
+        return "client-kill", program.name
+
+
 class LinkFaults(Faults):
     """Packets between nodes get lost: all of them on some links, or some on all links."""
 
-    def __init__(self, network, shapes, is_lossy):
-        self.network, self.shapes, self.is_lossy = network, shapes, is_lossy
+    def __init__(self, site, load, shapes=SHAPES, is_lossy=False):
+        super().__init__(site, load)
+        self.shapes, self.is_lossy = shapes, is_lossy
+
+    def tolerated(self, rng):
+        if self.is_lossy:
+            self.network.lose(every_link(self.network.nodes), LOSS_PERCENT[0])
+            yield Fault("loss", f"{LOSS_PERCENT[0]} % of all packets between nodes")
+        else:
+            node = rng.choice(self.network.nodes)
+            self.network.lose(self.network.links_of([node]))
+            yield Fault("partition", f"node {node} is alone", absent=node)
 
     def begin(self, rng):
         if self.is_lossy and rng.random() < 0.5:
@@ -169,8 +232,9 @@ class LinkFaults(Faults):
 class DelayFaults(Faults):
     """Some nodes or all hear late what the others say."""
 
-    def __init__(self, network):
-        self.network, self.delays = network, contextlib.ExitStack()
+    def __init__(self, site, load):
+        super().__init__(site, load)
+        self.delays = contextlib.ExitStack()
 
     def begin(self, rng):
         nodes = sorted(rng.sample(NODE_IDS, rng.choice(NODE_IDS)))
@@ -185,9 +249,6 @@ class DelayFaults(Faults):
 
 class ResponseFaults(Faults):
     """The responses of some nodes or all are delayed until the mix ends."""
-
-    def __init__(self, relay: Relay) -> None:
-        self.relay = relay
 
     def begin(self, rng: random.Random) -> tuple[str, str]:
         ids = list(self.relay.targets)
@@ -206,13 +267,11 @@ class PauseFaults(Faults):
     sees the first response. This kind mixes with no others.
     """
 
-    def __init__(self, cluster: Cluster, relay: Relay, topic: str) -> None:
-        self.cluster, self.relay, self.topic = cluster, relay, topic
-
     def leaders(self) -> list[int]:
         """The leader of each partition that has one, as node 1 sees it."""
+        topic = self.load.topics[0].name
         with contextlib.suppress(OSError), self.cluster[1].connect() as connection:
-            return [node for node in kafka.leaders(connection, self.topic).values() if node > 0]
+            return [node for node in kafka.leaders(connection, topic).values() if node > 0]
         return []
 
     def begin(self, rng: random.Random) -> tuple[str, str]:
@@ -237,96 +296,81 @@ class PauseFaults(Faults):
 class ClockFaults(Faults):
     """Wall clocks that jump, and jump back."""
 
-    def __init__(self, clocks):
-        self.clocks = clocks
-
     def begin(self, rng):
         node = rng.choice(NODE_IDS)
         ahead_s = rng.randint(-JUMP_S_MAX, JUMP_S_MAX)
-        self.clocks.set(node, ahead_s)
+        self.site.clocks.set(node, ahead_s)
         return "clock", f"that of node {node} by {ahead_s} s"
 
     def end(self):
         for node in NODE_IDS:
-            self.clocks.set(node, 0)
+            self.site.clocks.set(node, 0)
 
 
 class MoveFaults(Faults):
     """Partitions get other replicas, more or fewer, while everybody uses them."""
 
-    def __init__(self, cluster, topic, partitions):
-        self.cluster, self.topic, self.partitions = cluster, topic, partitions
+    def __init__(self, site, load):
+        super().__init__(site, load)
+        self.places = [(topic, it) for topic in load.topics for it in range(topic.partitions)]
+        self.moved = set()
 
-    def move(self, limit_s, partition, nodes, *more):
-        words = ("partition", "move", self.topic, partition, "--to", ",".join(map(str, nodes)))
-        return commands.run(
-            self.cluster.binary, *words, *more, address=self.cluster.address, limit_s=limit_s
-        )
+    def move(self, place, nodes, *more, limit_s=MOVE_LIMIT_S):
+        self.moved.add(place)
+        topic, partition = place
+        words = (topic.name, str(partition), "--to", ",".join(map(str, nodes)))
+        commands.output(self.cluster.binary, "partition", "move", *words, *more,
+                        address=self.cluster.address, limit_s=limit_s)
+        return Fault("move", " ".join(words))
+
+    def tolerated(self, rng):
+        yield self.move(rng.choice(self.places), rng.sample(NODE_IDS, 2))
 
     def begin(self, rng):
         """What it does, or None when nobody can decide on that now."""
-        partition = rng.randrange(self.partitions)
         nodes = rng.sample(NODE_IDS, rng.choice(NODE_IDS))
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            if self.move(DECISION_LIMIT_S, partition, nodes, "--no-wait").returncode == 0:
-                return "move", f"partition {partition} to nodes {', '.join(map(str, nodes))}"
+        with contextlib.suppress(subprocess.TimeoutExpired, AssertionError):
+            return self.move(rng.choice(self.places), nodes, "--no-wait", limit_s=DECISION_LIMIT_S)
         return None
 
     def settle(self):
-        """All nodes have everything in the end."""
-        for partition in range(self.partitions):
-            done = self.move(MOVE_LIMIT_S, partition, NODE_IDS)
-            assert done.returncode == 0, f"partition {partition} does not move back: {done.stderr}"
+        """Each partition gets its number of replicas back."""
+        for topic, partition in sorted(self.moved):
+            self.move((topic, partition), NODE_IDS[: topic.replication_factor])
+        self.moved.clear()
 
 
-class Rotation:
-    """Changes the mix, and notes when it did what."""
+class BucketFaults(Faults):
+    """The S3 store is down, or fails some requests and loses some responses."""
 
-    def __init__(self, kinds, rng, step_s=STEP_S, nothing_share=NOTHING_SHARE):
-        """`step_s` are the shortest and the longest duration of a mix."""
-        self.kinds, self.rng, self.notes = kinds, rng, []
-        self.step_s, self.nothing_share = step_s, nothing_share
+    def outage(self):
+        self.load.stage.bucket.proxy.is_down = True
+        # A reader that has fallen behind the local start needs the bucket, but no producer does.
+        return Fault("outage", "of the bucket", activity="written")
 
-    def run(self, seconds):
-        deadline = time.monotonic() + seconds
-        try:
-            while time.monotonic() < deadline:
-                self._change()
-                left_s = max(deadline - time.monotonic(), self.step_s[0])
-                time.sleep(min(self.rng.uniform(*self.step_s), left_s))
-        finally:
-            # A frozen disk, for one, would stop the end of everything else.
-            self._end()
-            for kind in self.kinds:
-                kind.settle()
-        self._note("nothing", "")
+    def errors(self):
+        self.load.stage.bucket.proxy.failing = 0.05
+        return Fault("errors", "of the bucket")
 
-    def _end(self):
-        for kind in self.kinds:
-            kind.end()
+    def tolerated(self, rng):
+        yield self.outage()
+        yield self.errors()
 
-    def _change(self):
-        self._end()
-        chosen = []
-        # No run is without faults, however short it is.
-        if self.kinds and (not self.notes or self.rng.random() >= self.nothing_share):
-            chosen = self.rng.sample(self.kinds, self.rng.randint(1, len(self.kinds)))
-        begun = [told for one in chosen if (told := one.begin(self.rng))]
-        for name, told in begun or [("nothing", "")]:
-            self._note(name, told)
+        fault, kills = self.outage(), NodeFaults(self.site, self.load, ["kill"])
+        kill = next(kills.tolerated(rng))
+        kills.end()
+        kills.settle()
+        procedures.wait_until_whole(self.cluster)
+        yield fault._replace(told=f"with a kill and restart of {kill.told}")
 
-    def _note(self, name, told):
-        self.notes.append({"time": time.monotonic_ns(), "f": name, "value": told})
+        fault, moves = self.errors(), MoveFaults(self.site, self.load)
+        move = next(moves.tolerated(rng))
+        moves.settle()
+        yield fault._replace(told=f"with a move of {move.told} and back")
 
-    def new_disks(self):
-        return [why for kind in self.kinds for why in kind.new_disks]
+    def begin(self, rng):
+        return rng.choice((self.outage, self.errors))()
 
-    def told(self):
-        """For people, also of a run that has come to no history."""
-        lines = [f"{note['time'] / 1e9:.3f} {note['f']} {note['value']}\n" for note in self.notes]
-        return "".join(lines + [f"a new disk after: {why}\n" for why in self.new_disks()])
-
-    def counts(self):
-        """How often each fault happened."""
-        names = [note["f"] for note in self.notes]
-        return {name: names.count(name) for name in sorted(set(names) - {"nothing"})}
+    def end(self):
+        self.load.stage.bucket.proxy.is_down = False
+        self.load.stage.bucket.proxy.failing = 0

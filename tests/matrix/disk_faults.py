@@ -1,8 +1,8 @@
 """Faults after which a node does not have what it wrote: another disk, an old one, a damaged one.
 
-They are kinds for the `Rotation` of `cluster_faults`, and mix with no others: a cluster of three
-outlives one such disk at a time. A node that is refused gets a new disk as docs/operations.md says,
-while clients go on; the one that it had stays beside it, to be looked at.
+They mix with no other kinds: a cluster of three outlives one such disk at a time. A node that is
+refused gets a new disk as docs/operations.md says, while clients go on; the one that it had stays
+beside it, to be looked at.
 """
 
 import contextlib
@@ -12,9 +12,9 @@ import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 
-from matrix.cluster_faults import NODE_IDS, Faults
 from kit import machine, procedures
 from kit.waiting import until
+from matrix.faults import NODE_IDS, Faults
 
 START_LIMIT_S = 60
 TURNED_AWAY = "a node was rejected"
@@ -60,9 +60,7 @@ def refusal_of_start(cluster, node):
 
 
 class DiskFaults(Faults):
-    def __init__(self, cluster):
-        self.cluster, self.node = cluster, None
-        self.new_disks = []
+    node = None
 
     @property
     def data_dir(self):
@@ -77,7 +75,7 @@ class DiskFaults(Faults):
 
     def replace(self, refusal):
         self.data_dir.rename(self.beside("refused"))
-        self.new_disks.append(refusal)
+        print(f"node {self.node} gets a new disk after: {refusal}")
         procedures.replace_disk(self.cluster, self.node)
 
 

@@ -1,0 +1,81 @@
+"""The columns of the matrix: which faults mix, and on what kind of cluster."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from compatibility.releases import LAST
+from matrix.disk_faults import DamageFaults, ReplaceFaults
+from matrix.faults import (
+    AFTER_PAUSE_S, SHAPES, BucketFaults, ClientFaults, ClockFaults, DelayFaults, Faults, LinkFaults,
+    MoveFaults, NodeFaults, PauseFaults, ResponseFaults, Upgrade, split,
+)
+
+Kind = Callable[..., Faults]
+
+
+@dataclass(frozen=True)
+class Scenario:
+    # Moves come last, because partitions can only move back when all nodes are up.
+    kinds: list[Kind]
+    # Fields of `stage.Shape`, which override those of the workload.
+    shape: dict[str, Any] = field(default_factory=dict)
+    # The shortest and the longest duration of a mix, and the share of mixes without a fault.
+    step_s: tuple[float, float] = (0.5, 4)
+    nothing_share: float = 0.25
+    # With --full.
+    rounds: int = 2
+
+
+def nodes(*ways: str) -> Kind:
+    """The ways are those of `node_losses`."""
+    return partial(NodeFaults, ways=ways)
+
+
+KILLS = nodes("kill")
+LOSSES = partial(LinkFaults, is_lossy=True)
+SPLITS = partial(LinkFaults, shapes=(*SHAPES, split))
+NETWORK, DISKS, CLOCKS = {"has_network": True}, {"has_disks": True}, {"has_clocks": True}
+RELAY = NETWORK | {"has_relay": True}
+# The watchdog of a paused node closes its connections, and clients then often reconnect to the
+# leader as well. A paused machine has no running watchdog either.
+PAUSED = RELAY | {"settings": ("watchdog=false",)}
+FIVE_REPLICAS = {"nodes": 5, "replication_factor": 5}
+
+# Every workload meets these.
+COMMON = {
+    "kill": Scenario([KILLS, ClientFaults], step_s=(0.05, 1.5), rounds=25),
+    "power": Scenario([nodes("power")], DISKS),
+    "leave": Scenario([nodes("leave")]),
+    "standstill": Scenario([nodes("stop")]),
+    "partition": Scenario([LinkFaults], NETWORK),
+    "loss": Scenario([LOSSES, DelayFaults], NETWORK),
+    "disk": Scenario([nodes("stall", "slow", "full")], DISKS),
+    "clock": Scenario([KILLS, ClockFaults], CLOCKS),
+    "move": Scenario([KILLS, MoveFaults]),
+    "everything": Scenario(
+        [nodes("kill", "leave", "stop", "stall", "slow", "full", "power"), LOSSES, ClockFaults,
+         ClientFaults, MoveFaults],
+        NETWORK | DISKS | CLOCKS, rounds=5,
+    ),
+    "replace": Scenario([ReplaceFaults]),
+    # `procedures.scrub` waits for one shard.
+    "damage": Scenario([DamageFaults], {"shards": 1}),
+    "pause": Scenario([PauseFaults], PAUSED, AFTER_PAUSE_S, nothing_share=0),
+    "five-rf3": Scenario(
+        [nodes("kill", "leave", "stop"), SPLITS, ResponseFaults],
+        RELAY | {"nodes": 5, "racks": "abcab"},
+    ),
+    "secure": Scenario([nodes("kill", "leave"), ClientFaults], {"is_secure": True}),
+    "upgrade": Scenario([Upgrade], {"release": LAST}),
+}
+# A workload meets the others if it names them.
+SCENARIOS = COMMON | {
+    "healthy": Scenario([]),
+    "five-pause": Scenario([PauseFaults], PAUSED | FIVE_REPLICAS, AFTER_PAUSE_S, nothing_share=0),
+    "five-rf5": Scenario(
+        [nodes("kill", "power", "stop"), SPLITS, ResponseFaults], RELAY | DISKS | FIVE_REPLICAS
+    ),
+    "s3": Scenario([KILLS, BucketFaults, MoveFaults], {"bucket": "s3"}, rounds=5),
+}

@@ -1,0 +1,76 @@
+"""The cells of the matrix: `scripts/test --only cell-queues-partition`.
+
+    TEST_ROUNDS     rounds of faults in a cell
+    TEST_CLIENTS    the client libraries beside librdkafka, such as "java,franz-go" or "none"
+
+`--seed` repeats the choice of faults, but not their timing. `-s` shows the faults and a summary.
+A failed cell keeps its directory, with the clients' histories and logs and the nodes' data.
+"""
+
+import contextlib
+import importlib
+import os
+import pkgutil
+import re
+from dataclasses import replace
+
+import pytest
+
+from kit import machine
+from matrix import workloads
+from matrix.cell import Cell
+from matrix.scenarios import SCENARIOS
+from matrix.stage import Stage
+from matrix.workload import Workload
+
+MIXES_S, SHORT_MIXES_S = 8, 1
+
+
+def rows():
+    for file in pkgutil.iter_modules(workloads.__path__):
+        module = importlib.import_module(f"{workloads.__name__}.{file.name}")
+        for value in vars(module).values():
+            if isinstance(value, type) and Workload in value.__mro__[1:]:
+                yield value
+
+
+def cell(row, column, is_short=False):
+    scenario = SCENARIOS[column]
+    settings = row.shape.settings + scenario.shape.get("settings", ())
+    shape = replace(row.shape, **scenario.shape | {"settings": settings})
+
+    # Only the programs of librdkafka need no build, and can log in.
+    wanted = "none" if is_short or shape.is_secure else os.environ.get("TEST_CLIENTS")
+    clients = [it for it in row.libraries if not wanted or it in ("librdkafka", *wanted.split(","))]
+
+    name = re.sub(r"\B(?=[A-Z])", "-", row.__name__).lower()
+    marks = pytest.mark.needs(*shape.needs(), *row.needs(clients))
+    return pytest.param((row, scenario, shape, clients), id=f"{name}-{column}", marks=marks)
+
+
+def run(args, plan, rounds, mixes_s):
+    row, scenario, shape, clients = plan
+    with (
+        machine.directory("cell", keep_failed=True) as directory,
+        Stage(args.binary, directory, shape) as stage,
+    ):
+        print(f"seed {args.seed}, in {directory}")
+        with contextlib.closing(row(stage, clients, args.seed)) as load:
+            load.start()
+            print("summary:", Cell(load, scenario).run(rounds, mixes_s))
+
+
+@pytest.mark.middle
+@pytest.mark.parametrize(
+    "plan", [cell(row, row.short_scenario, is_short=True) for row in rows() if row.short_scenario]
+)
+def test_short_cell(args, plan):
+    run(args, plan, 1, SHORT_MIXES_S)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("plan", [cell(row, column) for row in rows() for column in row.scenarios])
+def test_cell(args, size, plan):
+    _, scenario, *_ = plan
+    run(args, plan, size("TEST_ROUNDS", 2, scenario.rounds), MIXES_S)
