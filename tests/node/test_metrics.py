@@ -26,7 +26,7 @@ from suite import needs
 
 pytestmark = [pytest.mark.full, pytest.mark.needs(needs.PROMTOOL)]
 
-OPS = ROOT / "engine" / "ops"
+ALERTS = ROOT / "deploy" / "monitoring" / "alerts"
 DOCUMENT = ROOT / "docs" / "metrics.md"
 LOAD_S = 5
 PARTITIONS = 6
@@ -231,6 +231,6 @@ def test_the_alerts_fire_when_they_should():
     for words in (["check", "rules", "highwater.rules.yml"],
                   ["test", "rules", "highwater.rules.test.yml"]):
         done = subprocess.run(
-            ["promtool", *words], cwd=OPS / "alerts", capture_output=True, text=True, check=False
+            ["promtool", *words], cwd=ALERTS, capture_output=True, text=True, check=False
         )
         assert done.returncode == 0, done.stdout + done.stderr

@@ -62,7 +62,9 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def run_wrapped(item: pytest.Item, wrapper: list[str]) -> None:
     """Runs a test in a pytest of its own, because no process can undo what a wrapper does."""
     options = item.config.option
-    words = ["--wrapped", "--quiet", "-p", "no:cacheprovider", f"--seed={options.seed}"]
+    words = ["--wrapped", "--quiet", f"--seed={options.seed}"]
+    # Files that root leaves in the cache would make the user's next run fail.
+    words += ["-p", "no:cacheprovider", "-W", "ignore:Unknown config option"]
     words += [f"--capture={options.capture}", *["--full"] * options.full]
     words += [f"--binary={options.binary}"] if options.binary else []
     words += [] if options.timeout is None else [f"--timeout={options.timeout}"]

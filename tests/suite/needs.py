@@ -9,7 +9,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from kit import bucket, hosts, kerberos, kubernetes, packages
+from kit import bucket, hosts, kerberos, packages
 from kit.binary import ROOT
 from kit.refused_calls import SYS_IO_URING_SETUP
 
@@ -215,7 +215,6 @@ APPLICATIONS = (
 NPM = Package("npm", "npm")
 BROWSER = (Package("chromium", "chromium"), NPM, Downloads("Playwright", "browser"))
 SEAWEEDFS = (CondaPackage("SeaweedFS", bucket.PROGRAM), Package("curl", "curl"), OWN_PROCESS)
-KUBERNETES = CondaPackage("Helm and Kubernetes", kubernetes.HELM)
 KERBEROS = Package(str(kerberos.KDC), kerberos.PACKAGES)
 KCAT = Package("kcat", "kcat")
 GO = Package("go", "golang-go")
