@@ -1,5 +1,6 @@
 """Record batches of format v2, made and read, with their checksum."""
 
+import functools
 import struct
 import time
 
@@ -26,7 +27,20 @@ def _crc32c_table():
 _TABLE = _crc32c_table()
 
 
+@functools.cache
+def _compiled_crc32c():
+    """Programs outside the tests' virtual environment have none."""
+    try:
+        from aiokafka.record.util import calc_crc32c
+    except ImportError:
+        return None
+    return calc_crc32c
+
+
 def crc32c(data):
+    if compiled := _compiled_crc32c():
+        return compiled(bytes(data))
+
     value = 0xFFFFFFFF
     for byte in data:
         value = value >> 8 ^ _TABLE[(value ^ byte) & 0xFF]

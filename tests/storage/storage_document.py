@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from kit.binary import ROOT
 from kit.encoding import Reader
+from kit.records import crc32c
 
 DOCUMENT = ROOT / "docs" / "internals" / "storage-format.md"
 NUMBERS = {
@@ -24,13 +25,6 @@ ID_BYTES = 16
 ARCHIVED_BYTES = 8
 ALIGNMENT_MAX = 8
 INLINE_END = b"\xff"
-
-
-def crc32c(data):
-    """Compiled, because whole directories are checked. The import would slow down collection."""
-    from aiokafka.record.util import calc_crc32c
-
-    return calc_crc32c(data)
 
 
 class Difference(AssertionError):
