@@ -26,6 +26,7 @@ Checks and the machine:
     pages           generated parts of the documents
     binary          which build is tested
     machine         ports, descriptors, memory, cached pages, directories to work in
+    on_disk         directories that support direct I/O
     refused_calls   a seccomp filter that refuses a system call
     packages        what has to be installed first
 
