@@ -78,7 +78,8 @@ class Transactor:
                 self._finish(producer.init_transactions)
                 while not self.load.stopping.wait(0.05):
                     self._transact(producer)
-            except KafkaException:
+            # confluent-kafka wraps a fatal error that arrives together with a delivery report.
+            except (KafkaException, SystemError):
                 if not self.may_be_fenced:
                     raise
             except ConnectionAbortedError:

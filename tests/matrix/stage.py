@@ -105,6 +105,7 @@ class Stage(contextlib.ExitStack):
             # Workloads read metrics without credentials.
             sets += ["ops_tls=false", "ops_login=false"]
             site.cluster = ClientCluster(binary, directory, sets)
+            site.cluster.site.allow("ANONYMOUS", "describe", "--cluster")
         else:
             founders = places[:NODES]
             site.cluster = Cluster(binary, directory, shape.shards, sets, founders, shape.racks)

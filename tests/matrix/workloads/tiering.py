@@ -138,6 +138,13 @@ class Tiering(Workload):
         flags = [f"--set={it}" for it in self.stage.bucket.settings()]
         report = json.loads(command(cluster, "cluster", "restore", *flags, "--yes", "--json"))
         ends = {(it["topic"], it["partition"]): it["end"] for it in report["partitions"]}
+
+        # The transaction that was open at the checkpoint has to be absent from all partitions.
+        for row in report["partitions"]:
+            if row["aborted_transactions"]:
+                number = self.acknowledged[row["topic"], row["partition"]][row["end"] - 1]
+                first = number - number % self.writer.size
+                self.writer.aborted.update(range(first, first + self.writer.size))
         logs = read(cluster, "read_committed")
         self.compare(logs, "read_committed", ends)
 
