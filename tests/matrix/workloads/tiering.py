@@ -47,8 +47,12 @@ def read(cluster: Any, level: str, stops: Callable[[Logs], bool] = lambda _: Fal
             note(logs, message)
         return not reader.left or stops(logs)
 
+    def what() -> str:
+        reached = {place: max(logs[place], default=None) for place in reader.left}
+        return f"a reader at {level} gets to the ends, from {reached}"
+
     with Reader(cluster, PLACES, level) as reader:
-        until(is_read, lambda: f"the ends of {reader.left}", LIMIT_S, 0)
+        until(is_read, what, LIMIT_S, 0)
     return logs
 
 
