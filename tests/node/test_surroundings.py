@@ -225,7 +225,7 @@ def test_a_node_starts_with_little_locked_memory_and_in_any_cpuset(args, data_di
     hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)[1] % 2**64
     for cores, locked_bytes in ((1, 64 << 10), (24, min(8 << 20, hard)), (4, 0)):
         before = functools.partial(restrict, locked_bytes)
-        sets = ["tail_cache_mb=16"]
+        sets = ["tail_cache_mb=16", "pin_cores=true"]
         with running(args, data_dir, cores=cores, sets=sets, before=before) as broker:
             serves(broker, f"on-{cores}")
         assert cores > 1 or not any("could not be pinned" in line for line in broker.log)
@@ -235,7 +235,8 @@ def test_helper_threads_keep_off_the_cpu_of_a_shard(args, data_dir):
     allowed = os.sched_getaffinity(0)
     if len(allowed) < 2:
         pytest.skip("it needs two CPUs")
-    with running(args, data_dir, cores=1, sets=[f"first_core={max(allowed)}"]) as broker:
+    sets = ["pin_cores=true", f"first_core={max(allowed)}"]
+    with running(args, data_dir, cores=1, sets=sets) as broker:
         for task in Path(f"/proc/{broker.process.pid}/task").iterdir():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 name = (task / "comm").read_text().strip()

@@ -9,7 +9,7 @@ from unittest import mock
 
 import pytest
 
-from kit import binary, machine
+from kit import binary, highwater, machine
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -20,6 +20,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure() -> None:
     # Many distributions allow 1,024, and some tests hold thousands of connections.
     machine.raise_open_files(8192)
+
+    # Otherwise all nodes of all workers would pin their first shard to the same CPU.
+    highwater.ENVIRONMENT["HIGHWATER_PIN_CORES"] = "false"
 
 
 @pytest.fixture(scope="session")
