@@ -23,7 +23,7 @@ use crate::progress::Progress;
 const POLL_MAX: Duration = Duration::from_millis(200);
 /// So long a partition may be without a leader.
 const ELECTION_MS_MAX: u64 = 30_000;
-/// So often a pass is requested again that has ended early, because a leader may have forgotten it.
+/// So often one leader is asked for a pass that ends early, because it may have forgotten the request.
 const REQUESTS_MAX: u32 = 3;
 
 #[derive(Debug, Args)]
@@ -48,9 +48,12 @@ pub struct CompactArguments {
 }
 
 /// A partition whose pass was requested.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Requested {
     upto: i64,
+    /// The node and epoch that took the last request.
+    leader: Option<(i32, i32)>,
+    /// The requests to that leader.
     requests: u32,
     state: CompactionState,
     is_done: bool,
@@ -153,9 +156,9 @@ pub(super) async fn run(arguments: &CompactArguments) -> Result<(), CommandError
                 partition,
                 Requested {
                     upto,
+                    leader: leader_of(&client, &topic, partition),
                     requests: 1,
-                    state: CompactionState::default(),
-                    is_done: false,
+                    ..Requested::default()
                 },
             );
         }
@@ -235,6 +238,10 @@ fn not_compacted(topic: &str) -> CommandError {
     })
 }
 
+fn leader_of(client: &Client, topic: &str, partition: i32) -> Option<(i32, i32)> {
+    client.with_metadata(|metadata| metadata.leader(topic, partition).ok())
+}
+
 async fn request(
     client: &Client,
     arguments: &CompactArguments,
@@ -289,7 +296,7 @@ async fn wait(
                 .is_none_or(|it| !it.is_requested && is_short(it) && pass.requests < REQUESTS_MAX)
             {
                 request(client, arguments, topic, *partition).await?;
-                pass.requests += u32::from(state.is_some());
+                pass.note_request(leader_of(client, topic, *partition), state.is_some());
             } else if let Some(state) = state {
                 (pass.is_done, pass.state) = (!state.is_requested, state);
             }
@@ -314,6 +321,15 @@ async fn wait(
 }
 
 impl Requested {
+    fn note_request(&mut self, leader: Option<(i32, i32)>, has_ended_early: bool) {
+        // An election aborts the pass, which says nothing about the records that a pass has to leave.
+        if leader == self.leader {
+            self.requests += u32::from(has_ended_early);
+        } else {
+            (self.leader, self.requests) = (leader, 1);
+        }
+    }
+
     fn outcome(&self) -> String {
         let Requested { upto, state, .. } = self;
         let (compacted, dirty) = (size(state.compacted_bytes), size(state.dirty_bytes));
@@ -328,5 +344,23 @@ impl Requested {
                 format!("{dirty} stay dirty; min.compaction.lag.ms protects the youngest records")
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn elections_do_not_use_up_the_requests_for_a_pass() {
+        let mut pass = Requested::default();
+        for epoch in 1..=5 {
+            pass.note_request(Some((1, epoch)), true);
+            assert_eq!(pass.requests, 1);
+        }
+
+        pass.note_request(Some((1, 5)), true);
+        pass.note_request(Some((1, 5)), true);
+        assert_eq!(pass.requests, REQUESTS_MAX);
     }
 }
