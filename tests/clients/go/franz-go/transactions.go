@@ -31,7 +31,7 @@ func (it transactional) End(commits bool) error {
 	return it.EndTransaction(context.Background(), kgo.TransactionEndTry(commits))
 }
 
-// The consume-transform-produce loop that scripts/chaos/exactly_once describes and runs.
+// The consume-transform-produce loop that tests/matrix/workloads/transactions.py describes and runs.
 func copier(bootstrap []string, protocol, prefix string) error {
 	ctx := context.Background()
 	session, err := kgo.NewGroupTransactSession(append(groupProtocol(protocol),

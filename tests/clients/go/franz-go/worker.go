@@ -9,7 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// worker is the program that scripts/chaos/queue_kills describes and runs.
+// worker is the program that tests/matrix/workloads/queues.py describes and runs.
 func worker(bootstrap []string) error {
 	statuses := map[string]kgo.AckStatus{
 		"ACCEPT": kgo.AckAccept, "RELEASE": kgo.AckRelease, "REJECT": kgo.AckReject,

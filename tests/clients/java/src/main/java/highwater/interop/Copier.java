@@ -13,7 +13,7 @@ import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
-/** The consume-transform-produce loop that scripts/chaos/exactly_once describes and runs. */
+/** The consume-transform-produce loop that tests/matrix/workloads/transactions.py describes and runs. */
 final class Copier {
     private Copier() {}
 

@@ -7,7 +7,7 @@ import org.apache.kafka.clients.consumer.AcknowledgeType;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
-/** The worker that scripts/chaos/queue_kills describes and runs. */
+/** The worker that tests/matrix/workloads/queues.py describes and runs. */
 final class Worker {
     private Worker() {}
 
