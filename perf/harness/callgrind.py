@@ -4,6 +4,7 @@ import re
 import subprocess
 from collections import defaultdict
 from dataclasses import dataclass, field
+from pathlib import Path
 
 # Collecting is on while this function runs: `perf/micro/src/meter.rs`.
 TOGGLE = "*highwater_perf_micro::meter::counted*"
@@ -14,7 +15,8 @@ TUNABLES = ":".join(
 )
 # Nothing else is in the environment, whose size moves the stack.
 ENVIRONMENT = {"GLIBC_TUNABLES": TUNABLES}
-TIMEOUT_S = 120
+# It only ends a piece that hangs, so it allows for a very busy machine.
+TIMEOUT_S = 900
 
 NAME = re.compile(r"\((\d+)\)(?: (.*))?")
 # Added by the compiler or by callgrind to tell copies of one function apart.
@@ -78,6 +80,19 @@ def read_profile(text):
             f"callgrind's total is {count.total}, its functions add up to {sum(count.own.values())}"
         )
     return count
+
+
+def wrapper(profile: Path) -> tuple[str, ...]:
+    """The words before a program whose instructions are all counted."""
+    return ("env", f"GLIBC_TUNABLES={TUNABLES}", "valgrind", "--tool=callgrind",
+            f"--callgrind-out-file={profile}")
+
+
+def take_total(profile: Path) -> int:
+    """Returns a profile's instructions, and deletes it so that it is not read twice."""
+    total = int(profile.read_text().rpartition("\ntotals:")[2])
+    profile.unlink()
+    return total
 
 
 def run_piece(valgrind, binary, piece, output):

@@ -240,35 +240,44 @@ def file_fetch(rig: Rig) -> list[Counts]:
             return [rig.count(broker, lambda: read_all(reader, 1, 512)) for _ in range(2)]
 
 
-def instructions_per_record(rig: Rig, rounds: int) -> list[float]:
-    """On one shard, in a session of one partition, then in one with 999 idle partitions more."""
+@contextlib.contextmanager
+def under_callgrind(rig: Rig) -> Iterator[tuple[Highwater, Callable[[], int]]]:
+    """A broker of one shard, and a function that returns its instructions since the last call.
+
+    Counting is slow, so it only begins with the first call.
+    """
     with machine.directory("callgrind", rig.work) as profiles:
         wrapper = (
-            "env", f"GLIBC_TUNABLES={callgrind.TUNABLES}", "valgrind", "--tool=callgrind",
-            "--instr-atstart=no", f"--callgrind-out-file={profiles}/out",
+            *callgrind.wrapper(profiles / "out"), "--instr-atstart=no",
             f"--vgdb-prefix={profiles}/vgdb",
         )
         # Valgrind 3.19 stops all threads while one waits in a ring. And the ledger's timer would
         # make the count depend on the machine's speed.
         with rig.broker(1, "io_driver=epoll", "ledger_lag_ms=60000", wrapper=wrapper) as broker:
 
-            def control(*words: str) -> None:
-                machine.run("vgdb", wrapper[-1], f"--pid={broker.process.pid}", *words)
-
-            def window(pair: WaitingConsumer) -> float:
-                for _ in range(WINDOW_RECORDS):
-                    pair.deliver(0)
-                control("dump")
+            def take_count() -> int:
+                machine.run("vgdb", wrapper[-1], f"--pid={broker.process.pid}",
+                            "-c", "instrumentation", "on", "-c", "dump")
                 (path,) = profiles.glob("out.*")
-                total = int(path.read_text().rpartition("\ntotals:")[2])
-                path.unlink()
-                return total / WINDOW_RECORDS
+                return callgrind.take_total(path)
 
-            with (
-                contextlib.closing(WaitingConsumer(broker, "few", 1)) as few,
-                contextlib.closing(WaitingConsumer(broker, "all", 1000)) as many,
-            ):
-                control("instrumentation", "on")
-                counts = [(window(few), window(many)) for _ in range(rounds)]
-            # Timers and first uses only add instructions.
-            return [min(it) for it in zip(*counts, strict=True)]
+            yield broker, take_count
+
+
+def instructions_per_record(rig: Rig, rounds: int) -> list[float]:
+    """On one shard, in a session of one partition, then in one with 999 idle partitions more."""
+    with (
+        under_callgrind(rig) as (broker, take_count),
+        contextlib.closing(WaitingConsumer(broker, "few", 1)) as few,
+        contextlib.closing(WaitingConsumer(broker, "all", 1000)) as many,
+    ):
+
+        def window(pair: WaitingConsumer) -> float:
+            for _ in range(WINDOW_RECORDS):
+                pair.deliver(0)
+            return take_count() / WINDOW_RECORDS
+
+        take_count()
+        counts = [(window(few), window(many)) for _ in range(rounds)]
+    # Timers and first uses only add instructions.
+    return [min(it) for it in zip(*counts, strict=True)]
