@@ -11,15 +11,20 @@ from pathlib import Path
 
 from kit.binary import ROOT, target_dir
 
-from . import instructions
+from . import history, instructions
 from .callgrind import CountFailed, run_piece
 from .machine import say
 
 BASELINES = ROOT / "perf" / "baselines" / "instructions.json"
+SHORT_BASELINES = BASELINES.with_name("instructions-short.json")
+SHORT_PIECES = (
+    "walk_lz4_10", "turn_produce_1k", "replicated_produce_1k", "turn_fetch_1k",
+    "client_produce_1k", "shards_16",
+)
 PACKAGE = "highwater-perf-micro"
 # What changes the code that is built, other than the sources and the compiler.
 BUILD_OVERRIDES = ("RUSTFLAGS", "CARGO_ENCODED_RUSTFLAGS", "CARGO_BUILD_RUSTFLAGS")
-PROFILE_OVERRIDES = "CARGO_PROFILE_RELEASE_"
+PROFILE_OVERRIDES = "CARGO_PROFILE_"
 
 HELP = """\
 Counts the instructions that each piece of the hot path takes, and holds them against baselines.
@@ -33,7 +38,9 @@ examples:
   perf/count                        build, count, compare (seconds, and the build)
   perf/count --only turn_fetch_1k   one piece
   perf/count --json > counts.json   exactly one JSON object; the table is on stderr
-  perf/count --update               these are the baselines from now on: say why in the commit
+  perf/count --update               record these counts as the baselines
+  perf/count --update --reason WHY  the same if a count has risen; the file keeps the reason
+  perf/count --short                as in CI: a few pieces of the tests' build, with own baselines
 """
 
 
@@ -48,11 +55,16 @@ def parse(arguments):
     parser.add_argument("--only", nargs="+", metavar="PIECE", help="count only these")
     parser.add_argument("--json", action="store_true", help="print exactly one JSON object")
     parser.add_argument("--update", action="store_true", help="rewrite the baselines")
+    parser.add_argument("--reason", default="", metavar="WHY",
+                        help="with --update: why the counts that have risen are worth it")
+    parser.add_argument("--short", action="store_true", help="a few pieces of the quick build")
     parser.add_argument("--binary", type=Path, metavar="PATH",
                         help=f"count this {PACKAGE} instead of building one")
     options = parser.parse_args(arguments)
     if options.update and options.only:
         parser.error("--update renews all baselines: they are of one compiler")
+    if options.reason and not options.update:
+        parser.error("--reason needs --update")
     return options
 
 
@@ -96,9 +108,12 @@ def toolchain(valgrind):
     }
 
 
-def build():
+def build(is_short):
     """Builds the program that has the pieces, as the broker is built; returns where it is."""
     command = ["cargo", "build", "--profile=dist", "--quiet", "-p", PACKAGE]
+    if is_short:
+        # The tests' own command, because other packages would select other features.
+        command = ["cargo", "test", "--profile=quick", "--quiet", "--workspace", "--no-run"]
     say("building: " + " ".join(command))
     environment = {
         name: value for name, value in os.environ.items()
@@ -111,7 +126,7 @@ def build():
         raise CannotCount(f"cargo: {error}") from error
     if result.returncode != 0:
         raise CannotCount("the build failed; its errors are above")
-    return target_dir() / "dist" / PACKAGE
+    return target_dir() / ("quick" if is_short else "dist") / PACKAGE
 
 
 def pieces_of(binary, only):
@@ -129,7 +144,7 @@ def pieces_of(binary, only):
 
 def count_all(valgrind, binary, pieces):
     """Entries by piece. Several run at once: counts do not mind."""
-    profiles = target_dir() / "highwater-perf-count"
+    profiles = target_dir() / "highwater-perf-count" / binary.parent.name
     profiles.mkdir(parents=True, exist_ok=True)
     say(f"counting {len(pieces)} pieces; profiles for callgrind_annotate in {profiles}")
 
@@ -141,23 +156,37 @@ def count_all(valgrind, binary, pieces):
     return {piece: instructions.entry(count) for piece, count in zip(pieces, counts, strict=True)}
 
 
-def read_baselines():
+def read_baselines(path):
     """The baselines, empty when there are none yet."""
     try:
-        return json.loads(BASELINES.read_text())
+        return json.loads(path.read_text())
     except FileNotFoundError:
-        return {"toolchain": {}, "pieces": {}}
+        return {"toolchain": {}, "history": [], "pieces": {}}
     except ValueError as error:
-        raise CannotCount(f"{BASELINES}: {error}; perf/count --update writes it anew") from error
+        raise CannotCount(f"{path}: {error}; restore it from git") from error
+
+
+def update(path, here, entries, counts):
+    """Writes the baselines, unless one rises without a reason; returns the exit code."""
+    if rises := history.unexplained_rises(entries):
+        say("\n  ".join(["nothing was recorded; these rises need a --reason:", *rises]))
+        return 1
+
+    baselines = {"toolchain": here, "history": entries, "pieces": counts}
+    path.write_text(json.dumps(baselines, indent=1) + "\n")
+    say(f"wrote {path}")
+    return 0
 
 
 def count(options):
     """Counts and compares; returns the exit code."""
     valgrind = find_valgrind()
     here = toolchain(valgrind)
-    binary = (options.binary or build()).resolve()
-    counts = count_all(valgrind, binary, pieces_of(binary, options.only))
-    kept = read_baselines()
+    binary = (options.binary or build(options.short)).resolve()
+    path, pieces = (SHORT_BASELINES, SHORT_PIECES) if options.short else (BASELINES, None)
+    counts = count_all(valgrind, binary, pieces_of(binary, options.only or pieces))
+
+    kept = read_baselines(path)
     baselines = kept["pieces"]
     if options.only:
         baselines = {piece: baselines[piece] for piece in options.only if piece in baselines}
@@ -165,6 +194,7 @@ def count(options):
     comparable = instructions.is_comparable(kept["toolchain"], here)
     tolerance = instructions.TOLERANCE_ELSEWHERE if other else instructions.TOLERANCE
     changes = instructions.compare(baselines, counts, tolerance)
+
     out = sys.stderr if options.json else sys.stdout
     print(instructions.table(changes), file=out)
     for difference in other:
@@ -175,13 +205,9 @@ def count(options):
     if options.json:
         found = instructions.as_json(changes, here, kept["toolchain"], tolerance)
         print(json.dumps(found, indent=2))
+
     if options.update:
-        BASELINES.parent.mkdir(exist_ok=True)
-        BASELINES.write_text(
-            json.dumps({"toolchain": here, "pieces": counts}, indent=1) + "\n"
-        )
-        say(f"wrote {BASELINES}")
-        return 0
+        return update(path, here, history.extended(kept["history"], counts, options.reason), counts)
     return 1 if comparable and any(change.is_too_much for change in changes) else 0
 
 

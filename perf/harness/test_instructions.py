@@ -1,5 +1,4 @@
-"""Tests of the count's own decisions: `cd perf && python3 -m unittest
-harness.test_instructions`."""
+"""Tests of the decisions of `perf/count`."""
 
 import contextlib
 import io
@@ -138,6 +137,7 @@ class CompareTest(unittest.TestCase):
 
 
 HERE = {"compiler": "rustc 1", "libc": "glibc 2", "processor": "any", "valgrind": "v"}
+FIRST_ENTRY = {"reason": "", "instructions": {"a": 1000}}
 
 
 class CommandTest(unittest.TestCase):
@@ -153,7 +153,7 @@ class CommandTest(unittest.TestCase):
                 "BASELINES": kept,
                 "find_valgrind": lambda: "valgrind",
                 "toolchain": lambda valgrind: HERE,
-                "build": lambda: Path("pieces"),
+                "build": lambda is_short: Path("pieces"),
                 "pieces_of": lambda binary, only: ["a"],
                 "count_all": lambda valgrind, binary, pieces: {"a": piece(instructions, {})},
             }
@@ -166,7 +166,8 @@ class CommandTest(unittest.TestCase):
             return code, out.getvalue(), after
 
     def baselines(self, compiler="rustc 1"):
-        return {"toolchain": {**HERE, "compiler": compiler}, "pieces": {"a": piece(1000, {})}}
+        return {"toolchain": {**HERE, "compiler": compiler}, "history": [FIRST_ENTRY],
+                "pieces": {"a": piece(1000, {})}}
 
     def test_exit_code_says_whether_anything_is_too_much(self):
         self.assertEqual(self.run_with(self.baselines(), 1050)[0], 0)
@@ -189,9 +190,24 @@ class CommandTest(unittest.TestCase):
         self.assertIn("nothing is judged", text)
 
     def test_update_writes_the_baselines_and_does_not_fail(self):
-        code, _, after = self.run_with(self.baselines("rustc 0"), 2000, "--update")
+        code, _, after = self.run_with(self.baselines("rustc 0"), 2000, "--update", "--reason=why")
         self.assertEqual(code, 0)
-        self.assertEqual(after, {"toolchain": HERE, "pieces": {"a": piece(2000, {})}})
+        history = [FIRST_ENTRY, {"reason": "why", "instructions": {"a": 2000}}]
+        assert after == {"toolchain": HERE, "history": history, "pieces": {"a": piece(2000, {})}}
+
+    def test_a_rise_without_a_reason_is_not_recorded(self):
+        code, _, after = self.run_with(self.baselines(), 1011, "--update", "--reason= ")
+        assert (code, after) == (1, self.baselines())
+
+    def test_small_rises_add_up(self):
+        code, _, after = self.run_with(self.baselines(), 1008, "--update")
+        assert code == 0
+        assert self.run_with(after, 1016, "--update")[0] == 1
+
+    def test_a_fall_needs_no_reason_but_the_way_back_does(self):
+        code, _, after = self.run_with(self.baselines(), 900, "--update")
+        assert code == 0
+        assert self.run_with(after, 1000, "--update")[0] == 1
 
     def test_without_update_the_baselines_stay(self):
         self.assertEqual(self.run_with(self.baselines(), 1)[2], self.baselines())
