@@ -55,8 +55,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     wrapper = [word for need in ordered for word in need.wrapper()]
     if wrapper:
         # The other process sets up the fixtures.
-        item.setup = lambda: None  # type: ignore[method-assign]
-        item.runtest = lambda: run_wrapped(item, wrapper)  # type: ignore[method-assign]
+        item.setup = lambda: None
+        item.runtest = lambda: run_wrapped(item, wrapper)
 
 
 def run_wrapped(item: pytest.Item, wrapper: list[str]) -> None:
