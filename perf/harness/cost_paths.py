@@ -100,14 +100,39 @@ def small_produce(rig: Rig, requests: int) -> Counts:
         return rig.count(broker, lambda: produce(requests))
 
 
-def large_produce(rig: Rig, shards: int, tls: bool = False) -> Counts:
-    """It ends before the tail caches are full, so that first touches of their pages count."""
+@contextlib.contextmanager
+def large_producer(
+    rig: Rig, shards: int, tls: bool = False,
+) -> Iterator[tuple[Highwater, Callable[[int], Work]]]:
+    """Warmed up, and good for 800 requests."""
     # No segment gets half full, which would create the next one.
     sets = (*DIRECT, f"first_segment_bytes={112 * MIB}")
     with rig.connected(shards, 4, tls, sets) as (broker, connection):
         produce = producer(connection, 124, partitions=4, in_flight=5)
         produce(200 * shards)
+        yield broker, produce
+
+
+def large_produce(rig: Rig, shards: int, tls: bool = False) -> Counts:
+    """It ends before the tail caches are full, so that first touches of their pages count."""
+    with large_producer(rig, shards, tls) as (broker, produce):
         return rig.count(broker, lambda: produce(800))
+
+
+def large_produce_allocations(rig: Rig, shards: int) -> Counts:
+    """Timers allocate as much as these requests, and too unevenly for an idle window to cancel."""
+    with large_producer(rig, shards) as (broker, produce):
+        meter = Meter(broker, None)
+
+        def lower_quartile(requests: int) -> float:
+            readings = [meter.scrape()["allocations"]]
+            for _ in range(8):
+                produce(requests)
+                readings.append(meter.scrape()["allocations"])
+            return sorted(now - then for then, now in pairwise(readings))[2]
+
+        of_scrape = lower_quartile(0)
+        return {"allocations": (lower_quartile(100) - of_scrape) / 100}
 
 
 def default_batches(rig: Rig, requests: int) -> Counts:

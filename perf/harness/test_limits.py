@@ -76,7 +76,8 @@ def test_a_small_produce(rig: Rig) -> None:
 def test_a_large_produce_needs_no_new_memory(rig: Rig) -> None:
     # The C library still zeroes padding: up to a block for the write, and two for the ledger.
     at_most("4 shards", counted(cost_paths.large_produce, rig, 4), copies=1.3,
-            allocations=0.05, page_faults=1, zeroed=0.1, reported_zeroed=0)
+            page_faults=1, zeroed=0.1, reported_zeroed=0)
+    at_most("4 shards", cost_paths.large_produce_allocations(rig, 4), allocations=0.05)
 
 
 def test_large_batches_are_received_in_place(rig: Rig) -> None:
@@ -102,6 +103,9 @@ def test_a_fetch_from_the_tail_cache_is_not_copied(rig: Rig) -> None:
     at_most("4 shards", counted(cost_paths.tail_fetch, rig, 4), copies=0.01)
 
 
+# On a busy machine, the timers of 64 shards fall into most groups of records. `test_system_calls`
+# reuses these counts.
+@pytest.mark.alone
 def test_a_waiting_consumer_involves_only_the_owner(rig: Rig) -> None:
     for shards in (8, 64):
         consumed, alone = waiting_consumer(rig, shards)
