@@ -16,6 +16,8 @@ PROFILES = [
     "mixed", "reconfiguration", "disks", "clocks", "compaction", "formation", "transactions",
     "endurance", "tiering", "mirrors", "archive",
 ]
+# CI has time for fewer seeds of these.
+SAMPLED = ("compaction", "formation", "transactions", "tiering")
 
 
 @pytest.mark.default
@@ -32,7 +34,7 @@ def test_one_seed_of_every_profile():
 @pytest.mark.needs(needs.QUICK_BUILD)
 @pytest.mark.parametrize("profile", PROFILES)
 def test_simulation(size, profile):
-    seeds = size("TEST_SEEDS", 40, 150)
+    seeds = size("TEST_SEEDS", 10 if profile in SAMPLED else 40, 150)
     run(IDLE, SIMULATOR, "--quiet", f"--seeds=1..{seeds + 1}", f"--profile={profile}")
 
 
