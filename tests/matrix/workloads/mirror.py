@@ -66,9 +66,12 @@ class Mirror(Workload):
     short_scenario: str | None = "kill"
 
     def start(self) -> None:
-        shape = self.stage.shape
-        standby = self.stage.start("standby", replace(shape, is_secure=False))
-        login = ["--source-config", os.environ["JAVA_CONFIG"]] if shape.is_secure else []
+        shape, login = self.stage.shape, []
+        if shape.is_secure:
+            file = Path(os.environ["JAVA_CONFIG"])
+            shape = replace(self.shape, settings=(*SETTINGS, f"mirror_dir={file.parent}"))
+            login = ["--credentials", file.name]
+        standby = self.stage.start("standby", shape)
         self.mirror = mirrors.Mirror(standby, self.cluster).create(*login)
 
         self.numbers = itertools.count()

@@ -144,8 +144,9 @@ class Tiering(Workload):
         ends = {(it["topic"], it["partition"]): it["end"] for it in report["partitions"]}
 
         # The transaction that was open at the checkpoint has to be absent from all partitions.
+        # A compacted one is copied without it, and so ends before it.
         for row in report["partitions"]:
-            if row["aborted_transactions"]:
+            if row["aborted_transactions"] and row["topic"] != "table":
                 number = self.acknowledged[row["topic"], row["partition"]][row["end"] - 1]
                 first = number - number % self.writer.size
                 self.writer.aborted.update(range(first, first + self.writer.size))
