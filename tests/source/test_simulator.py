@@ -16,8 +16,8 @@ PROFILES = [
     "mixed", "reconfiguration", "disks", "clocks", "compaction", "formation", "transactions",
     "endurance", "tiering", "mirrors", "archive",
 ]
-# CI has time for fewer seeds of these.
-SAMPLED = ("compaction", "formation", "transactions", "tiering")
+# engine/sim/tests/seeds.rs runs the earlier seeds of every profile, in the same tier.
+FIRST_SEED = 26
 
 
 @pytest.mark.default
@@ -34,8 +34,9 @@ def test_one_seed_of_every_profile():
 @pytest.mark.needs(needs.QUICK_BUILD)
 @pytest.mark.parametrize("profile", PROFILES)
 def test_simulation(size, profile):
-    seeds = size("TEST_SEEDS", 10 if profile in SAMPLED else 40, 150)
-    run(IDLE, SIMULATOR, "--quiet", f"--seeds=1..{seeds + 1}", f"--profile={profile}")
+    last = size("TEST_SEEDS", 40, 150)
+    first = FIRST_SEED if last > FIRST_SEED else 1
+    run(IDLE, SIMULATOR, "--quiet", f"--seeds={first}..{last + 1}", f"--profile={profile}")
 
 
 @pytest.mark.full
