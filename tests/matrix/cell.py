@@ -50,7 +50,7 @@ class Cell:
                 self.heal()
             self.require_progress()
             self.wait_until_whole()
-            if number == (rounds + 1) // 2:
+            if number == rounds // 2:
                 self.load.halfway()
                 self.require_progress()
 

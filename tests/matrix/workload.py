@@ -71,7 +71,7 @@ class Workload:
         raise NotImplementedError
 
     def halfway(self) -> None:
-        """Called on a healthy cluster, once half of the rounds are over."""
+        """Called on a healthy cluster, once half of the rounds are over, if there are several."""
 
     @classmethod
     def needs(cls, _clients: list[str], /) -> list[Need]:
