@@ -18,7 +18,7 @@ class Shell:
     """Runs lines in bash, in a directory that is the home too."""
 
     def __init__(self, binary, directory, address):
-        self.directory = directory
+        self.directory, self.started = directory, []
         (directory / "bin").mkdir()
         (directory / "bin" / "highwater").symlink_to(binary)
         self.environment = {
@@ -30,10 +30,19 @@ class Shell:
     def start(self, line, **streams):
         """A line that goes on beside the test, in a process group of its own."""
         streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE} | streams
-        return subprocess.Popen(
+        process = subprocess.Popen(
             ["bash", "-o", "pipefail", "-c", line], cwd=self.directory, env=self.environment,
             stderr=subprocess.PIPE, start_new_session=True, **streams,
         )
+        self.started.append(process)
+        return process
+
+    def close(self):
+        """Kills the lines that a failed test has left running."""
+        for process in self.started:
+            if process.poll() is None:
+                os.killpg(process.pid, 9)
+                process.wait()
 
     def run(self, line, code=0):
         """(standard output, standard error) as text, of a line that has to end with that code."""
@@ -63,11 +72,13 @@ def ended(process, code=0):
 def on_a_node(args, sets=()):
     """(a shell, its broker)"""
     with machine.directory("shell") as home, running(args, sets=[*SETTINGS, *sets]) as broker:
-        yield Shell(args.binary, home, broker.address), broker
+        with contextlib.closing(Shell(args.binary, home, broker.address)) as shell:
+            yield shell, broker
 
 
 @contextlib.contextmanager
 def on_a_cluster(args):
     """(a shell, its three nodes)"""
     with machine.directory("shell") as home, Cluster(args.binary, home, sets=SETTINGS) as cluster:
-        yield Shell(args.binary, home, cluster.address), cluster
+        with contextlib.closing(Shell(args.binary, home, cluster.address)) as shell:
+            yield shell, cluster

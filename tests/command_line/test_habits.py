@@ -14,7 +14,7 @@ from suite import needs
 pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.SHELL_TOOLS)]
 
 Habit = namedtuple("Habit", "line verb wanted")
-TABLE = Path(__file__).with_suffix(".tsv")
+TABLE = Path(__file__).with_name("habits.tsv")
 FILLING = r"""
 highwater topic create t out --partitions 1 --config retention.ms=-1
 highwater topic create wide --partitions 3
