@@ -14,6 +14,7 @@ Without an option it runs the default tier: most Rust tests, and short checks of
   --list            print the tests with their tiers, and end
   --binary PATH     test this highwater instead of building one
   --no-install      skip the tests that lack a system package
+  --no-skips        fail if this machine cannot run one of the tests
   --seed N          repeat the random choices of a failed test
 
 All other options are pytest's: -k WORD selects by name, -n N sets the number of workers, -s shows

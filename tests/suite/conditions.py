@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from suite import needs
+from suite.resuming import PASSED_EARLIER
 from suite.selection import plain_id
 
 # The exit code by which a test in a process of its own says that it has been skipped.
@@ -20,6 +21,7 @@ COMPUTING_S = 2 * 3600
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--no-install", action="store_true")
+    parser.addoption("--no-skips", action="store_true")
     parser.addoption("--wrapped", action="store_true", help="this is the own process of one test")
 
 
@@ -72,7 +74,14 @@ def run_wrapped(item: pytest.Item, wrapper: list[str]) -> None:
     # The other process keeps the time limit, and then has to stop the test's servers.
     item.config.hook.pytest_timeout_cancel_timer(item=item)
     command = [*wrapper, sys.executable, "-B", "-m", "pytest", *words, plain_id(item.nodeid)]
-    code = subprocess.call(command, cwd=item.config.rootpath, stdin=subprocess.DEVNULL)
+    process = subprocess.Popen(command, cwd=item.config.rootpath, stdin=subprocess.DEVNULL)
+    try:
+        code = process.wait()
+    except KeyboardInterrupt:
+        # Ctrl-C has reached it too, and it may have disks to thaw and to unmount.
+        process.wait()
+        raise
+
     if code == SKIPPED:
         pytest.skip("the test skipped itself in its own process; -s shows why")
     if code:
@@ -85,7 +94,11 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
     reporter = config.pluginmanager.get_plugin("terminalreporter")
     if session.exitstatus or hasattr(config, "workerinput") or not reporter:
         return
-    if "skipped" in reporter.stats and "passed" not in reporter.stats and not config.option.resume:
+
+    skipped = reporter.stats.get("skipped", [])
+    missed = [report for report in skipped if PASSED_EARLIER not in str(report.longrepr)]
+    has_passed = "passed" in reporter.stats or len(missed) < len(skipped)
+    if missed and (config.option.no_skips or not has_passed):
         session.exitstatus = SKIPPED if config.option.wrapped else pytest.ExitCode.TESTS_FAILED
 
 

@@ -57,13 +57,14 @@ class Need:
 
 @dataclass(frozen=True)
 class Package(Need):
-    """A program that comes with Debian packages."""
+    """A program, or a file with an absolute path, that comes with Debian packages."""
 
     program: str
     names: str
 
     def is_there(self) -> bool:
-        return bool(shutil.which(self.program))
+        is_path = os.path.isabs(self.program)
+        return os.path.exists(self.program) if is_path else bool(shutil.which(self.program))
 
     def obstacle(self, may_install: bool) -> str | None:
         if self.is_there() or (may_install and shutil.which("apt-get") and may_become_root()):

@@ -9,5 +9,5 @@ PACKAGES = [path.parent.name for path in Path(__file__).parents[1].glob("*/__ini
 pytest.register_assert_rewrite(*(name for name in PACKAGES if name != "suite"), "harness")
 
 pytest_plugins = [
-    "suite.selection", "suite.conditions", "suite.fixtures", "suite.logs", "suite.resuming",
+    "suite.selection", "suite.resuming", "suite.conditions", "suite.fixtures", "suite.logs",
 ]

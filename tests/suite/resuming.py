@@ -13,6 +13,8 @@ import pytest
 
 from suite.selection import plain_id
 
+PASSED_EARLIER = "passed in an earlier run"
+
 
 def fingerprint(root: Path, *more: object) -> str | None:
     """Of all files that git does not ignore. None outside a git checkout."""
@@ -56,7 +58,7 @@ class Progress:
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         for item in items if self.config.option.resume else ():
             if self.config.cache.get(self.key(item.nodeid), None) == self.source:
-                item.add_marker(pytest.mark.skip("passed in an earlier run"))
+                item.add_marker(pytest.mark.skip(PASSED_EARLIER))
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if hasattr(self.config, "workerinput"):

@@ -13,7 +13,7 @@ from kit.binary import ROOT
 pytestmark = pytest.mark.middle
 
 TESTS = """
-import os, pytest
+import os, pytest, threading
 from kit.server import Server
 from suite import needs
 
@@ -24,6 +24,12 @@ def test_fails():
         assert 2 + 2 == 5
 
 def test_passes(): pass
+
+@pytest.mark.full
+def test_thread():
+    thread = threading.Thread(target=lambda: 1 / 0)
+    thread.start()
+    thread.join()
 
 @pytest.mark.needs(needs.Package("no-such-program", "its-package"))
 def test_lacks_a_package(): pass
@@ -64,6 +70,22 @@ def test_a_failure_fails_the_run_and_keeps_its_seed_and_logs(suite, directory):
 
 def test_a_run_that_skips_everything_says_why_and_does_not_pass(suite):
     assert "apt-get install its-package" in suite("--only=lacks-a-package", code=1)
+    suite("--only=lacks-a-package", "--resume", code=1)
+
+
+def test_one_skip_fails_a_run_only_on_request(suite):
+    suite("--only=passes,lacks-a-package", "--no-skips", code=1)
+    assert "2 skipped" in suite("--only=passes,lacks-a-package", "--resume", code=0)
+
+
+def test_a_failure_is_reported_although_its_logs_cannot_be_kept(suite, directory):
+    (directory / "target").mkdir()
+    (directory / "target/test-logs").touch()
+    assert "could not be kept" in suite(code=1)
+
+
+def test_a_failure_in_a_thread_fails_its_test(suite):
+    assert "--seed 4" in suite("--only=thread", "--seed=4", code=1)
 
 
 def test_a_wrapped_test_passes_and_fails_in_its_own_process(suite):
