@@ -25,7 +25,11 @@ PREFIX = "interop"
 NEEDS = {
     "kcat": (needs.KCAT,),
     "java": needs.JAVA,
-    "rdkafka": (needs.CXX, needs.Downloads("the crate rdkafka", "rdkafka")),
+    "rdkafka": (
+        needs.CXX, needs.Package("pkg-config", "pkg-config"),
+        needs.Package("/usr/include/openssl/ssl.h", "libssl-dev"),
+        needs.Downloads("the crate rdkafka", "rdkafka"),
+    ),
     "kafkajs": (needs.CXX, needs.NPM, needs.Downloads("KafkaJS", "kafkajs")),
     **{client: (needs.GO, needs.Downloads(client, client)) for client in install.GO_PROGRAMS},
 }

@@ -124,7 +124,7 @@ def test_timers_fire_while_consumers_saturate_a_node(args: Namespace, directory:
         assert cluster.said(1000).count("node lost") == lost, cluster.said(1000)
 
 
-@pytest.mark.needs(needs.ROOT_ALREADY)
+@pytest.mark.needs(needs.ROOT_USER)
 def test_full_nodes_restart_serve_reads_and_free_space(args: Namespace, directory: Path) -> None:
     batch = record_batch([os.urandom(200_000)])
     with loss_of("full") as full, full.start(partial(Cluster, args.binary), directory) as cluster:
@@ -146,7 +146,7 @@ def test_full_nodes_restart_serve_reads_and_free_space(args: Namespace, director
         until(lambda: not metric(cluster, 1, "partitions_disk_full"), "the alert clears")
 
 
-@pytest.mark.needs(needs.ROOT_ALREADY)
+@pytest.mark.needs(needs.ROOT_USER)
 def test_a_full_disk_is_reported_and_drops_moved_replicas(args: Namespace, directory: Path) -> None:
     with loss_of("full") as full, full.start(partial(Cluster, args.binary), directory) as cluster:
         for name in ("moved", "deleted"):

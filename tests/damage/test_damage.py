@@ -60,7 +60,7 @@ from suite import needs
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("damage"), pytest.mark.timeout(120)]
 
 SEEDS = range(1, int(os.environ.get("TEST_DAMAGE_SEEDS") or 1) + 1)
-BTRFS = pytest.mark.needs(needs.ROOT_ALREADY, needs.Package("mkfs.btrfs", "btrfs-progs"))
+BTRFS = pytest.mark.needs(needs.ROOT_USER, needs.Package("mkfs.btrfs", "btrfs-progs"))
 
 
 def parameter(kind):

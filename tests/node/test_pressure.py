@@ -341,12 +341,10 @@ def wake_the_idle(clients):
     assert error == 0, f"error {error}"
 
 
-def may_open(files):
-    """Whether this process may open so many."""
+def require_open_files(files):
     allowed = machine.raise_open_files(files)
     if allowed < files:
-        print(f"    skipped: the hard limit of open files is {allowed}, {files} are needed")
-    return allowed >= files
+        pytest.skip(f"the hard limit of open files is {allowed}, and the test needs {files}")
 
 
 def say_hello(connection):
@@ -359,8 +357,7 @@ def say_hello(connection):
 def test_ten_thousand_idle_connections_are_held(args):
     # The broker keeps a quarter of its descriptors for files.
     count, beside = 10_000, 4_000
-    if not may_open(count + beside):
-        return
+    require_open_files(count + beside)
     with running(args, cores=1) as broker:
         before = broker.resident_bytes()
         idle = [broker.connect() for _ in range(count)]
@@ -379,8 +376,7 @@ def test_ten_thousand_idle_connections_are_held(args):
 def test_a_storm_of_connections_beside_a_producer(args):
     """Clients that all connect at once, send requests, leave and come again; the producer goes
     on."""
-    if not may_open(5_000):
-        return
+    require_open_files(5_000)
     with running(args, cores=2) as broker:
         create_topic(broker.connect(), "calm")
         over = threading.Event()

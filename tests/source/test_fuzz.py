@@ -11,7 +11,7 @@ TARGETS = sorted({path.stem for path in ROOT.glob("fuzz/targets/*.rs")} - {"seed
 
 
 @pytest.mark.full
-@pytest.mark.computing
+@pytest.mark.timeout(2 * 3600)
 @pytest.mark.needs(needs.CXX)
 @pytest.mark.parametrize("target", TARGETS)
 def test_fuzz(size, target):
