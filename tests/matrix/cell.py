@@ -37,14 +37,15 @@ class Cell:
         self.sites = load.stage.sites
         self.kinds = [kind(site, load) for kind in scenario.kinds for site in self.sites]
         self.longest_s = {"leaders": 0.0, "progress": 0.0}
+        self.counters = set(load.progress())
 
-    def run(self, rounds: int, mixes_s: float) -> str:
+    def run(self, rounds: int, mixes_s: float, kills_per_round: int) -> str:
         """Returns a summary."""
         self.require_progress()
         for number in range(1, rounds + 1):
             try:
                 self.hold_tolerated_faults()
-                self.mix_faults(mixes_s)
+                self.mix_faults(mixes_s, number * kills_per_round)
             finally:
                 # A frozen disk, for one, would stop the end of everything else.
                 self.heal()
@@ -72,18 +73,23 @@ class Cell:
                 kind.settle()
                 self.wait_until_whole()
 
-    def mix_faults(self, seconds: float) -> None:
+    def kills(self) -> int:
+        return sum(note["f"] in ("kill", "client-kill") for note in self.load.faults)
+
+    def mix_faults(self, seconds: float, kills_min: int) -> None:
         deadline = time.monotonic() + seconds
         shortest_s, longest_s = self.scenario.step_s
         # No round is without faults, however short it is.
         chosen = self.kinds
-        while time.monotonic() < deadline:
+        while time.monotonic() < deadline or self.kills() < kills_min:
             self.load.tend()
             for kind in chosen:
                 if fault := kind.begin(self.random):
                     self.note(Fault(*fault), kind.site.name)
-            left_s = max(deadline - time.monotonic(), shortest_s)
-            time.sleep(min(self.random.uniform(shortest_s, longest_s), left_s))
+            step_s = self.random.uniform(shortest_s, longest_s)
+            if self.kills() >= kills_min:
+                step_s = min(step_s, max(deadline - time.monotonic(), shortest_s))
+            time.sleep(step_s)
 
             for kind in self.kinds:
                 kind.end()
@@ -119,9 +125,13 @@ class Cell:
         return said if code else ""
 
     def require_progress(self, activity: str | None = None) -> None:
+        required = [key for key in self.counters if activity in (None, key[0])]
+        assert required, "the workload has no counter of this progress"
+
         def stalled() -> list[object]:
             now = self.load.progress()
-            return [key for key in before if activity in (None, key[0]) and now[key] <= before[key]]
+            assert set(now) == self.counters, "each counter has to exist from the start"
+            return [key for key in required if now[key] <= before[key]]
 
         # The first step may come from responses that were under way before the fault.
         for _ in range(2):

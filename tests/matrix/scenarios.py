@@ -24,8 +24,9 @@ class Scenario:
     # The shortest and the longest duration of a mix, and the share of mixes without a fault.
     step_s: tuple[float, float] = (0.5, 4)
     nothing_share: float = 0.25
-    # With --full.
+    # With --full. The mixes of a round go on until it has had its kills.
     rounds: int = 2
+    kills_per_round: int = 0
 
 
 def nodes(*ways: str) -> Kind:
@@ -45,7 +46,7 @@ FIVE_REPLICAS = {"nodes": 5, "replication_factor": 5}
 
 # Every workload meets these.
 COMMON = {
-    "kill": Scenario([KILLS, ClientFaults], step_s=(0.05, 1.5), rounds=25),
+    "kill": Scenario([KILLS, ClientFaults], step_s=(0.05, 1.5), rounds=25, kills_per_round=8),
     "power": Scenario([nodes("power")], DISKS),
     "leave": Scenario([nodes("leave")]),
     "standstill": Scenario([nodes("stop")]),

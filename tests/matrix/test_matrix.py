@@ -30,8 +30,17 @@ def rows():
     for file in pkgutil.iter_modules(workloads.__path__):
         module = importlib.import_module(f"{workloads.__name__}.{file.name}")
         for value in vars(module).values():
-            if isinstance(value, type) and Workload in value.__mro__[1:]:
+            is_own_class = isinstance(value, type) and value.__module__ == module.__name__
+            if is_own_class and issubclass(value, Workload):
                 yield value
+
+
+def libraries():
+    known = {library for row in rows() for library in row.libraries}
+    given = os.environ.get("TEST_CLIENTS")
+    wanted = set(given.split(",")) - {"none"} if given else known
+    assert wanted <= known, f"TEST_CLIENTS has {wanted - known}; choose from {sorted(known)}"
+    return wanted
 
 
 def cell(row, column, is_short=False):
@@ -40,15 +49,15 @@ def cell(row, column, is_short=False):
     shape = replace(row.shape, **scenario.shape | {"settings": settings})
 
     # Only the programs of librdkafka need no build, and can log in.
-    wanted = "none" if is_short or shape.is_secure else os.environ.get("TEST_CLIENTS")
-    clients = [it for it in row.libraries if not wanted or it in ("librdkafka", *wanted.split(","))]
+    wanted = () if is_short or shape.is_secure else libraries()
+    clients = [it for it in row.libraries if it in ("librdkafka", *wanted)]
 
     name = re.sub(r"\B(?=[A-Z])", "-", row.__name__).lower()
     marks = pytest.mark.needs(*shape.needs(), *row.needs(clients))
     return pytest.param((row, scenario, shape, clients), id=f"{name}-{column}", marks=marks)
 
 
-def run(args, plan, rounds, mixes_s):
+def run(args, plan, rounds, mixes_s, kills=0):
     row, scenario, shape, clients = plan
     with (
         machine.directory("cell", keep_failed=True) as directory,
@@ -57,7 +66,7 @@ def run(args, plan, rounds, mixes_s):
         print(f"seed {args.seed}, in {directory}")
         with contextlib.closing(row(stage, clients, args.seed)) as load:
             load.start()
-            print("summary:", Cell(load, scenario).run(rounds, mixes_s))
+            print("summary:", Cell(load, scenario).run(rounds, mixes_s, kills))
 
 
 @pytest.mark.middle
@@ -73,4 +82,5 @@ def test_short_cell(args, plan):
 @pytest.mark.parametrize("plan", [cell(row, column) for row in rows() for column in row.scenarios])
 def test_cell(args, size, plan):
     _, scenario, *_ = plan
-    run(args, plan, size("TEST_ROUNDS", 2, scenario.rounds), MIXES_S)
+    rounds = size("TEST_ROUNDS", 2, scenario.rounds)
+    run(args, plan, rounds, MIXES_S, scenario.kills_per_round if args.full else 0)

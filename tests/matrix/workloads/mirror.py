@@ -16,7 +16,7 @@ from confluent_kafka import Consumer, KafkaException, Producer
 
 from kit import apache_kafka, mirrors
 from kit.cluster import Nodes
-from kit.procedures import wait_until_whole
+from kit.procedures import command, wait_until_whole
 from kit.waiting import until
 from matrix.clients import Installed, Reader, Transactor, settings
 from matrix.stage import Shape, Site
@@ -123,8 +123,15 @@ class Mirror(Workload):
         """Loses the source with records that were not copied, fails over, and mirrors back."""
         old, new = self.mirror.source, self.mirror.target
         self.mirror.run("pause")
-        wanted = len(self.payer.committed) + 50
-        until(lambda: len(self.payer.committed) > wanted, "the source gets ahead", LIMIT_S)
+
+        # The pause has reached all nodes once the copy stays the same while the source goes on.
+        def is_left_behind() -> bool:
+            ends, wanted = command(new, "topic", "offsets", "payments"), len(committed) + 50
+            until(lambda: len(committed) > wanted, "the source gets ahead", LIMIT_S)
+            return bool(ends == command(new, "topic", "offsets", "payments"))
+
+        committed = self.payer.committed
+        until(is_left_behind, "the paused copy stands still", LIMIT_S)
         self.stop_threads()
         old.kill()
         self.mirror.run("failover", "--yes")
@@ -154,6 +161,8 @@ class Mirror(Workload):
 
     def check(self) -> str:
         set_aside = numbers(self.mirror, "payments.diverged-*")
+        has_failed_over = self.cluster is not self.stage.sites[0].cluster
+        assert bool(set_aside) == has_failed_over
         lost, visible = self.promote(set_aside)
         assert not lost and not visible
         return f"{len(self.payer.committed)} payments, {len(set_aside)} set aside"
