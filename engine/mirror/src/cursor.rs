@@ -66,6 +66,7 @@ pub(crate) struct Cursor {
     target: Option<(i64, i64)>,
     gap_due_ns: Option<u64>,
     backoff_ms: u64,
+    has_reported_stop: bool,
 }
 
 /// Why a copy with batches of `epoch` up to `end` is no longer a prefix of its source.
@@ -103,6 +104,15 @@ impl Cursor {
         self.progress.current_ms = self.progress.current_ms.max(stored.current_ms);
     }
 
+    /// Returns the reason of a stop once, when the controller has stored it.
+    ///
+    /// The cursor's own verdict is not enough: the controller ignores one from an outdated checkpoint.
+    pub fn stop_to_report<'a>(&mut self, stored: &'a Checkpoint) -> Option<&'a str> {
+        let is_stopped = !stored.stop.is_empty();
+        let was_reported = std::mem::replace(&mut self.has_reported_stop, is_stopped);
+        (is_stopped && !was_reported).then_some(&stored.stop)
+    }
+
     pub fn fail(&mut self, now: Now, error: &MirrorError) {
         (self.position, self.progress.problem) = (None, error.for_copier());
         self.backoff_ms = if error.is_retriable() {
@@ -114,11 +124,6 @@ impl Cursor {
     }
 
     fn stop(&mut self, loss: Loss, why: String) {
-        tracing::error!(
-            topic = self.identity.topic,
-            partition = self.identity.key.1,
-            "a mirrored partition has stopped: {why}"
-        );
         (
             self.checkpoint.stop,
             self.checkpoint.loss,

@@ -209,6 +209,13 @@ impl<H: Host> Session<H> {
                     ))),
                 };
                 cursor.borrow_mut().follow(checkpoint);
+                if let Some(why) = cursor.borrow_mut().stop_to_report(checkpoint) {
+                    tracing::error!(
+                        topic = link.topic,
+                        partition = here.index,
+                        "a mirrored partition has stopped: {why}"
+                    );
+                }
                 if let Err(error) = located {
                     cursor.borrow_mut().fail(self.local.now(), &error);
                 } else if cursor.borrow().identity.source_leader.is_none() {

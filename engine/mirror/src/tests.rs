@@ -186,3 +186,14 @@ fn altered_batches_never_make_an_invalid_copy() {
         }
     }
 }
+
+#[test]
+fn a_stop_is_reported_once_and_only_when_the_controller_has_stored_it() {
+    let mut cursor = begun(Loss::None, 0, (2, 7));
+    let verdict = cursor.checkpoint.clone();
+    assert!(verdict.stop.contains("the source has lost records"));
+
+    assert_eq!(cursor.stop_to_report(&Checkpoint::default()), None);
+    assert_eq!(cursor.stop_to_report(&verdict), Some(&*verdict.stop));
+    assert_eq!(cursor.stop_to_report(&verdict), None);
+}
