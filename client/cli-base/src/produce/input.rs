@@ -35,6 +35,8 @@ impl Input {
     /// # Errors
     /// Reading failed; nothing comes after that.
     pub async fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
+        // A fast source always has a piece ready, which would keep the producer from sending.
+        tokio::task::yield_now().await;
         self.pieces.recv().await.transpose()
     }
 }
@@ -67,6 +69,19 @@ mod tests {
         fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
             Err(io::ErrorKind::IsADirectory.into())
         }
+    }
+
+    #[test]
+    fn other_tasks_run_before_a_piece_that_is_ready() {
+        let (sender, pieces) = mpsc::channel(1);
+        sender.try_send(Ok(vec![1])).expect("room");
+
+        let has_run = block_on(async {
+            let other = tokio::spawn(async {});
+            Input { pieces }.next().await.expect("a piece");
+            other.is_finished()
+        });
+        assert!(has_run.expect("a runtime"));
     }
 
     #[test]
