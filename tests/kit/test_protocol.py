@@ -4,6 +4,7 @@ import socket
 import struct
 import threading
 import unittest
+from unittest import mock
 
 import pytest
 
@@ -37,6 +38,8 @@ class Encoding(unittest.TestCase):
 class Records(unittest.TestCase):
     def test_the_checksum_is_castagnoli(self):
         self.assertEqual(records.crc32c(b"123456789"), 0xE3069283)
+        with mock.patch.object(records, "_compiled_crc32c", return_value=None):
+            self.assertEqual(records.crc32c(b"123456789"), 0xE3069283)
 
     def test_lengths_counts_and_times_of_a_batch(self):
         batch = records.record_batch([b"a", b""], 7, 1, 40, timestamp=1234)
