@@ -22,8 +22,6 @@ SETTINGS = (
     "idle=sleep", "offsets_topic_partitions=8", "transaction_state_log_num_partitions=8",
     "group_initial_rebalance_delay_ms=0", "tier_upload_interval_ms=200", f"journal_bytes={8 << 20}",
     f"super_users=User:admin;User:{OPERATOR}", "connections_max=1500",
-    # Otherwise every node with one shard takes the first processor, also those of other tests.
-    "pin_cores=false",
 )
 PAUSE_S = 0.3
 RECORDS = ("cached_record_bytes", "record_bytes", "response_bytes")

@@ -19,8 +19,8 @@ from suite import needs
 # Nodes and the relay run before clients, as if on machines of their own. Otherwise the clients'
 # many threads make leases expire on a busy machine, and their retries keep it that way.
 PRIORITY = ("nice", "-n", "-10")
-# A new group would wait for more members, and the shards of all nodes share the processors.
-SETTINGS = ("group_initial_rebalance_delay_ms=0", "pin_cores=false")
+# A new group would wait for more members.
+SETTINGS = ("group_initial_rebalance_delay_ms=0",)
 
 
 @dataclass(frozen=True)
