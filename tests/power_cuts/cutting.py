@@ -47,8 +47,6 @@ def cut_power(
     may_lose: bool = False,
 ) -> tuple[Outcome, str]:
     """Returns the sum of all runs, and the broker's barrier. For `beside` see `Run`."""
-    # Under sudo, the path is still that of the user.
-    os.environ["PATH"] += ":/usr/sbin:/sbin"
     cuts = int(os.environ.get("TEST_CUTS") or cuts)
     seconds = int(os.environ.get("TEST_LOAD_SECONDS") or seconds)
     again = os.environ.get("TEST_CUT_AGAIN")

@@ -24,6 +24,9 @@ def pytest_configure() -> None:
     # Otherwise all nodes of all workers would pin their first shard to the same CPU.
     highwater.ENVIRONMENT["HIGHWATER_PIN_CORES"] = "false"
 
+    # Tests under sudo keep the user's path, which on Debian lacks nft, tc, runc and mkfs.
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+
 
 @pytest.fixture(scope="session")
 def args(pytestconfig: pytest.Config) -> Namespace:
