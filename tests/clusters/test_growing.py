@@ -127,7 +127,8 @@ def grow(cluster: SeededCluster, hosts: Hosts, producers: Any) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.needs(needs.ROOT_USER, needs.PRIVATE_NETWORK, *needs.JAVA_TOOLS, JavaProducer())
+@pytest.mark.needs(needs.ROOT_USER, needs.PRIVATE_NETWORK, needs.IP)
+@pytest.mark.needs(*needs.JAVA_TOOLS, JavaProducer())
 @pytest.mark.timeout(1800 + REST_S)
 def test_growing(args: Namespace, directory: Path) -> None:
     programs = {"librdkafka": librdkafka, "java": java}

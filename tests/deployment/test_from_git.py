@@ -55,7 +55,7 @@ def test_a_secure_cluster_needs_no_checkout(args: Namespace, directory: Path) ->
 
 
 @pytest.mark.timeout(2 * 3600)
-@pytest.mark.needs(needs.ROOT_USER, needs.Commit("HEAD"), tools.IP)
+@pytest.mark.needs(needs.ROOT_USER, needs.Commit("HEAD"), needs.IP)
 def test_the_installed_binary_forms_a_secure_cluster(directory: Path) -> None:
     # Cargo needs the real network, so another process enters the private one.
     test = f"{__file__}::{test_a_secure_cluster_needs_no_checkout.__name__}"

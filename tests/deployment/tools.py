@@ -28,8 +28,7 @@ class BareDebian(needs.Downloads):
 
 KUBERNETES = Kubernetes("Helm and Kubernetes", kubernetes.HELM)
 COMPOSE_SCHEMA = ComposeSchema("the schema of Compose files", "compose")
-IP = Package("ip", "iproute2")
-HOSTS = (needs.ROOT_USER, needs.PRIVATE_NETWORK, IP)
+HOSTS = (needs.ROOT_USER, needs.PRIVATE_NETWORK, needs.IP)
 ARCHIVE = (Package("objcopy", "binutils"), Package("xz", "xz-utils"))
 IMAGE = (
     *ARCHIVE, Package("runc", "runc"), Package("umoci", "umoci"),

@@ -26,7 +26,7 @@ PRIVATE_PROCESSES = needs.Wrapper(("unshare", "--pid", "--mount-proc", "--kill-c
 # Both tests require a rate, so they run alone.
 pytestmark = [
     pytest.mark.full, pytest.mark.alone,
-    pytest.mark.needs(needs.ROOT_USER, needs.PRIVATE_NETWORK, PRIVATE_PROCESSES),
+    pytest.mark.needs(needs.ROOT_USER, needs.PRIVATE_NETWORK, needs.IP, PRIVATE_PROCESSES),
 ]
 
 
