@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from clients import behaviours, compacted, disturbances
+from clients import behaviours, compacted, disturbances, install
 from clients.behaviours import CLIENTS, COMPACTED, LOG_VERIFY
 from clients.either_broker import SETTINGS, TimelyHighwater
 from clients.program import CHECK_LIMIT_S, NEEDS, PREFIX, Program
@@ -70,6 +70,8 @@ class Run(contextlib.ExitStack):
     def begin(self, binary, setup, client, selected):
         self.close()
         self.current, self.is_ready = (setup, client), False
+        # A secure cluster replaces the trusted certificates, so downloads come first.
+        install.install({client} & install.INSTALLERS.keys())
 
         # The programs get their settings from the environment, also those of a secure cluster.
         self.enter_context(mock.patch.dict(os.environ))
