@@ -57,8 +57,8 @@ class LoudBroker(Highwater):
     STOP_S = 30
 
 
-def start(binary, data_dir, sets=()):
-    return LoudBroker(binary, data_dir, cores=CORES, sets=[*SETS, *sets])
+def start(binary, data_dir):
+    return LoudBroker(binary, data_dir, cores=CORES, sets=SETS)
 
 
 def command(broker, *words):
@@ -296,11 +296,11 @@ def durable_ends(binary, data_dir):
     return ends
 
 
-def make(binary, root, seed, sets=()):
+def make(binary, root, seed):
     """Both bases: {"clean": Base, "kill": Base}."""
     live = f"{root}/live"
     writer = Writer(Model(), seed)
-    broker = start(binary, live, sets)
+    broker = start(binary, live)
     writer.attach(broker)
     for topic, partitions in TOPICS.items():
         writer.create(topic, partitions)
@@ -313,7 +313,7 @@ def make(binary, root, seed, sets=()):
     broker.stop()
     shutil.copytree(live, f"{root}/first-stop")
 
-    broker = start(binary, live, sets)
+    broker = start(binary, live)
     writer.attach(broker)
     writer.create(LATER, 1)
     for topic, partitions in (TOPICS | {LATER: 1}).items():
@@ -323,7 +323,7 @@ def make(binary, root, seed, sets=()):
     shutil.copytree(live, f"{root}/clean")
     clean = frozen("clean", f"{root}/clean", [f"{root}/first-stop"], writer.model)
 
-    broker = start(binary, live, sets)
+    broker = start(binary, live)
     writer.attach(broker)
     writer.create(BUSY, 1)
     for topic, partitions in (TOPICS | {LATER: 1}).items():

@@ -37,8 +37,6 @@ class Numbers:
         self.counts = [0] * partitions
         # How many records every partition has been sent.
         self.sent = 0
-        # By partition, the longest that a record has waited for its acknowledgement.
-        self.longest_s = [0.0] * partitions
         self.failure = None
         self.ending, self.renewing = threading.Event(), threading.Event()
         # Without a time limit: a record outlives every restart of the broker.
@@ -90,7 +88,6 @@ class Numbers:
             self.failure = self.failure or f"{message.value()} acknowledged at {message.offset()}"
         else:
             self.counts[partition] = max(self.counts[partition], message.offset() + 1)
-            self.longest_s[partition] = max(self.longest_s[partition], message.latency())
 
     def renew(self):
         """A new producer goes on where this one ends, once all of its records are acknowledged."""

@@ -36,7 +36,7 @@ def retried(address, ask):
 
 
 def check_commits(address, group, topic):
-    """Returns how many partitions have an acknowledged commit, each of which is still there."""
+    """Each acknowledged commit is still there."""
     # Taken first: what is acknowledged from now on can only be further on.
     acknowledged = group.acknowledged_commits()
     (found,) = retried(
@@ -48,7 +48,6 @@ def check_commits(address, group, topic):
                 f"{group.name}: partition {partition} is committed at {found.get(partition)}, "
                 f"but {offset} had been acknowledged"
             )
-    return sum(offset is not None for offset in acknowledged.values())
 
 
 def wait_until_stable(address, group):
@@ -57,7 +56,7 @@ def wait_until_stable(address, group):
         state, members = retried(address, lambda c: describe_group(c, group.name))
         owned = group.owned()
         if state == "Stable" and owned == sorted(range(group.partitions)):
-            return time.monotonic() - began
+            return
         if time.monotonic() - began > STABLE_LIMIT_S:
             raise Failure(
                 f"{group.name}: after {STABLE_LIMIT_S} s {state} with {members} members, of which "
