@@ -152,7 +152,8 @@ def verify(args, broker, partitions, from_start):
 def kill_again_and_again(args, data_dir, cycles):
     rng = random.Random(args.seed)
     partitions = [Partition(index) for index in range(PARTITIONS)]
-    with Highwater(args.binary, data_dir) as broker:
+    # As in production. The other tests leave their shards unpinned, to share the machine.
+    with Highwater(args.binary, data_dir, sets=["pin_cores=true"]) as broker:
         with broker.connect() as connection:
             kafka.create_topic(connection, TOPIC, PARTITIONS)
             load = Load(args, rng, partitions, kafka.init_producer_id(connection))
