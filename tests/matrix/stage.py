@@ -32,7 +32,7 @@ class Shape:
     shards: int = 1
     # One for each node.
     racks: Sequence[str] = ()
-    # TLS, SCRAM and ACLs. Only for one cluster of a stage, with three nodes on loopback.
+    # TLS, SCRAM and ACLs. Only for one cluster of a stage: three nodes of two shards, on loopback.
     is_secure: bool = False
     # "directory" or "s3". The clusters of a stage share it.
     bucket: str | None = None
@@ -48,7 +48,8 @@ class Shape:
     def needs(self) -> list[needs.Need]:
         found = [self.release] if self.release else []
         if self.has_network or self.has_disks:
-            found += [needs.ROOT_USER, needs.PRIVATE_NETWORK, needs.Package("nft", "nftables")]
+            found += [needs.ROOT_USER, needs.PRIVATE_NETWORK, needs.IP]
+            found.append(needs.Package("nft", "nftables"))
         if self.has_clocks:
             found.append(needs.Package("faketime", "faketime"))
         if self.is_secure:
