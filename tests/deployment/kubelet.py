@@ -152,11 +152,11 @@ class Kubelet(threading.Thread):
         self.start()
         return self
 
-    def __exit__(self, kind: object, *_: object) -> None:
+    def __exit__(self, *_: object) -> None:
         self.ended.set()
         self.join()
         for it in self.started:
-            if kind:
-                print(f"--- {it.name}, exit code {it.process.poll()}")
+            # pytest shows this only for a failed test.
+            print(f"--- {it.name}, exit code {it.process.poll()}")
             it.kill()
             self.runtime.hosts.halt(it.name)
