@@ -90,6 +90,8 @@ pub struct RecordWalk {
     count: i32,
     /// Offsets of the batch that have no record: none unless it was compacted.
     gaps: i64,
+    /// Those of them that are behind.
+    skipped: i64,
     /// Records that are behind.
     walked: i32,
     field: Field,
@@ -114,6 +116,7 @@ impl RecordWalk {
             base_timestamp: header.base_timestamp,
             count: header.record_count,
             gaps: i64::from(header.last_offset_delta) + 1 - i64::from(header.record_count),
+            skipped: 0,
             walked: 0,
             field: Field::Length,
             bits: 0,
@@ -139,7 +142,7 @@ impl RecordWalk {
         mut visit: impl FnMut(Walked),
     ) -> Result<(), RecordFlaw> {
         loop {
-            if self.field == Field::Length && self.number_bytes == 0 {
+            if self.field == Field::Length && self.number_bytes == 0 && self.skipped == 0 {
                 let (base_timestamp, count, mut walked) =
                     (self.base_timestamp, self.count, self.walked);
                 while walked < count
@@ -245,15 +248,20 @@ impl RecordWalk {
 
     /// Takes the number of the current field and sets the next field.
     fn take(&mut self, number: i64) -> Result<(), RecordFlaw> {
+        let place = i64::from(self.walked);
         let (lowest, allowed) = match self.field {
             Field::Attributes | Field::TimestampDelta => (i64::MIN, ""),
             Field::Length | Field::HeaderCount | Field::HeaderKeyLength => (0, "0 or more"),
-            Field::OffsetDelta => (i64::from(self.walked), "its place in the batch, from 0"),
+            Field::OffsetDelta if self.gaps > 0 => (
+                place + self.skipped,
+                "above the previous record's, and within the batch",
+            ),
+            Field::OffsetDelta => (place, "its place in the batch, from 0"),
             Field::KeyLength | Field::ValueLength | Field::HeaderValueLength => {
                 (-1, "-1 (null) or more")
             }
         };
-        let is_displaced = self.field == Field::OffsetDelta && number > lowest + self.gaps;
+        let is_displaced = self.field == Field::OffsetDelta && number > place + self.gaps;
         if number < lowest || is_displaced {
             return Err(self.flaw(RecordFault::Value {
                 field: self.field.name(),
@@ -273,6 +281,7 @@ impl RecordWalk {
             }
             Field::OffsetDelta => {
                 self.offset_delta = number as i32;
+                self.skipped = number - place;
                 Field::KeyLength
             }
             Field::KeyLength => {

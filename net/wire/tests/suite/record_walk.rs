@@ -117,3 +117,34 @@ fn a_flaw_names_the_record_and_the_field() {
     let fault = RecordFault::Missing { count: 3 };
     assert_eq!(missing, Err(RecordFlaw { record: 2, fault }));
 }
+
+/// Mirrors and restores import batches with gaps.
+#[test]
+fn offsets_with_gaps_are_accepted_exactly_if_they_ascend_within_the_batch() {
+    const OFFSET_DELTA_AT: usize = 3;
+    let mut builder = RecordBatchBuilder::new();
+    (0..3).for_each(|_| builder.append(5, None, Some(b"value"), &[]));
+    let batch = builder.finish();
+    let header = BatchHeader {
+        last_offset_delta: 4,
+        ..BatchHeader::parse(&batch).expect("a batch")
+    };
+    let mut body = batch[HEADER_BYTES..].to_vec();
+    let record_bytes = body.len() / 3;
+
+    for number in 0..216u8 {
+        let deltas = [number / 36, number / 6 % 6, number % 6];
+        for (record, delta) in body.chunks_mut(record_bytes).zip(deltas) {
+            record[OFFSET_DELTA_AT] = 2 * delta;
+        }
+
+        let is_valid = deltas[0] < deltas[1] && deltas[1] < deltas[2] && deltas[2] <= 4;
+        let whole = walk_whole(&header, &body);
+        assert_eq!(whole.is_ok(), is_valid, "{deltas:?}");
+        assert_eq!(
+            walk(&header, &body, &mut Prng::new(1), 3),
+            whole,
+            "{deltas:?}"
+        );
+    }
+}
