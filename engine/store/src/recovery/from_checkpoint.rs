@@ -22,12 +22,12 @@ use crate::segment::{FileState, HEADER_BLOCK_BYTES, Segment, SegmentFile, Stage}
 use crate::sidecar;
 use crate::unchecked::Unchecked;
 
-/// When the file of a segment was last written to.
-fn modified_ms(entries: &[DirectoryEntry], base: Offset, epoch: Epoch) -> Option<i64> {
-    let wanted = LogFile::Segment(base, epoch);
-    let mut entries = entries.iter();
-    let entry = entries.find(|entry| LogFile::parse(&entry.name) == Some(wanted));
-    entry.map(|entry| entry.modified_ms)
+/// The file of a segment.
+fn entry_of(entries: &[DirectoryEntry], base: Offset, epoch: Epoch) -> Option<&DirectoryEntry> {
+    let wanted = Some(LogFile::Segment(base, epoch));
+    entries
+        .iter()
+        .find(|entry| LogFile::parse(&entry.name) == wanted)
 }
 
 impl Walk<'_> {
@@ -59,6 +59,9 @@ impl Walk<'_> {
             if is_last && !self.has_its_last_batches(saved, &index)? {
                 return Ok(false);
             }
+            let Some(entry) = entry_of(&entries, base, epoch) else {
+                return Ok(false);
+            };
             let mut file = SegmentFile::absent(FileId(0), saved.size_bytes);
             file.state = FileState::Ready;
             self.log.segments.push(Segment {
@@ -70,11 +73,13 @@ impl Walk<'_> {
                 first_timestamp: saved.first_timestamp,
                 max_timestamp: saved.max_timestamp,
                 opened_ms: self.now_ms,
-                last_append_ms: modified_ms(&entries, base, epoch).unwrap_or(self.now_ms),
+                last_append_ms: entry.modified_ms,
                 index,
                 hole_positions: Vec::new(),
                 unchecked: Unchecked::upto(saved.end_position),
                 stage: match (saved.sealed, saved.finalized) {
+                    // The file has lost its reserved space, so the next append needs a new one.
+                    (false, _) if entry.size_bytes < saved.size_bytes => Stage::Closing,
                     (false, _) => Stage::Active,
                     (true, false) => Stage::Sealed,
                     (true, true) => Stage::Finalized,

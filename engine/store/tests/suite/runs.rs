@@ -342,3 +342,31 @@ fn marks_outlive_starts_in_which_only_their_former_core_began_its_ledger() {
         assert_eq!(image.get(&key), marks.as_ref(), "start {start}");
     }
 }
+
+/// A copy of a data directory may lack the zeros at the end of a file.
+#[test]
+fn an_append_after_a_clean_stop_does_not_extend_a_shortened_segment() {
+    for size_bytes in [8000, 8192, 9000] {
+        let mut world = World::new(test_config());
+        let log = world.create(spec(0, small_segments()));
+        world.append(log, &Batch::of(1, 3000)).expect("appended");
+        world.shutdown();
+        let path = format!("{}/00000000000000000000-0.log", directory(0));
+        world.disk.damage(&path, |bytes| bytes.truncate(size_bytes));
+
+        let image = world.restart(test_config(), Keep::All);
+        let (log, report) = world
+            .recover(&image, spec(0, small_segments()))
+            .expect("recovered");
+        assert!(report.from_checkpoint, "{size_bytes} bytes");
+        world.append(log, &Batch::of(1, 3000)).expect("appended");
+        world.settle();
+
+        assert_eq!(world.store.segments(log).count(), 2, "{size_bytes} bytes");
+        assert_eq!(
+            world.consume(log, 0, 1 << 20).len(),
+            2,
+            "{size_bytes} bytes"
+        );
+    }
+}
