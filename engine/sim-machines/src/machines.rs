@@ -547,7 +547,7 @@ impl<S: Service> Machines<S> {
             }
             Command::Resolve(name) => self.network.resolve(now_ns, place, name),
             Command::Connect(to, ticket) => self.network.connect(now_ns, place, to, ticket),
-            Command::Mail(to, message) => {
+            Command::Mail(to, message) | Command::Continue(to, message) => {
                 let (shortest, longest) = MAIL_NS;
                 let took_ns = shortest + self.prng.below(longest - shortest);
                 let last_ns = process.mail_at_ns.entry((place.core, to)).or_default();

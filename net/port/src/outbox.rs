@@ -123,6 +123,8 @@ pub enum Command<M> {
     Resolve(String),
     Datagram(SocketAddr, Vec<u8>),
     Mail(CoreId, M),
+    /// Mail to the sender's own core, which first serves the inputs that are ready.
+    Continue(CoreId, M),
     Listen,
     Report(String),
     Stop,
@@ -136,7 +138,6 @@ pub struct Outbox<M> {
     requests: Vec<DiskRequest>,
     spares: Vec<Vec<u8>>,
     fatal: Option<String>,
-    wants_pause: bool,
 }
 
 impl<M> Default for Outbox<M> {
@@ -146,7 +147,6 @@ impl<M> Default for Outbox<M> {
             requests: Vec::new(),
             spares: Vec::new(),
             fatal: None,
-            wants_pause: false,
         }
     }
 }
@@ -194,13 +194,7 @@ impl<M> Outbox<M> {
     /// Sends a message to the service's own core, which then takes another turn. Inputs that are ready
     /// come first, so long work can proceed in steps without delaying them.
     pub fn continue_later(&mut self, own: CoreId, message: M) {
-        self.wants_pause = true;
-        self.mail(own, message);
-    }
-
-    /// For the host: whether it has to look for inputs before the next turn.
-    pub fn take_pause(&mut self) -> bool {
-        std::mem::take(&mut self.wants_pause)
+        self.commands.push(Command::Continue(own, message));
     }
 
     /// Closes a connection once what is queued on it has been sent; at once when the reason is

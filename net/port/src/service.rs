@@ -42,6 +42,12 @@ pub trait Service: Sized + 'static {
         false
     }
 
+    /// Whether a client's request runs at once. The others share slices of time, between which the host
+    /// serves new inputs.
+    fn is_urgent(&self, _frame: &[u8]) -> bool {
+        true
+    }
+
     /// The core runs; there has been no input yet.
     fn on_start(&mut self, now: Now, out: &mut Outbox<Self::Message>);
 

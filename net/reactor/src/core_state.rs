@@ -33,6 +33,7 @@ use crate::offload::{Offload, Pools};
 use crate::rings::Post;
 use crate::send_budget::SendBudget;
 use crate::signal::Signal;
+use crate::slices::Slices;
 use crate::stalls::Stalls;
 use crate::watchdog::Pulse;
 
@@ -56,6 +57,7 @@ pub(crate) struct Core<S: Service> {
     pub post: RefCell<Post<Envelope<S::Message>>>,
     pub files: RefCell<FileTable>,
     pub file_turns: FileTurns,
+    pub slices: Slices<S::Message>,
     pub stalls: Stalls,
     pub accounts: Accounts,
     pub send_budget: SendBudget,
@@ -113,6 +115,7 @@ impl<S: Service> Core<S> {
             post: RefCell::new(post),
             files: RefCell::new(files),
             file_turns,
+            slices: Slices::new(),
             stalls: Stalls::default(),
             accounts,
             send_budget,

@@ -79,6 +79,7 @@ mod security;
 mod send_budget;
 mod send_file;
 mod signal;
+mod slices;
 mod stable_write;
 mod stalls;
 mod stream;

@@ -42,6 +42,11 @@ impl Parking {
         }
         self.passes = 0;
         self.due_at_ns = now_ns + INTERVAL_NS;
+        self.park().await;
+    }
+
+    /// Returns when the core has submitted its operations and has taken their completions.
+    pub async fn park(&mut self) {
         self.bell.count_one();
         self.reader.wait().await;
     }

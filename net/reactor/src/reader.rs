@@ -19,7 +19,7 @@ use crate::receive_budget::{ReceiveBudget, pages_for};
 use crate::receive_buffer::{Front, ReceiveBuffer};
 use crate::signal::yield_now;
 use crate::stream::Stream;
-use crate::{admission, closings, dial, pending_logins, writer};
+use crate::{admission, closings, dial, pending_logins, slices, writer};
 
 /// Frames of one connection stepped in a row before others get their turn.
 const FRAMES_IN_A_ROW_MAX: usize = 32;
@@ -272,17 +272,12 @@ async fn frames<S: Service>(
     connection: &Rc<Connection<S::Message>>,
     buffer: &mut ReceiveBuffer,
 ) -> Option<End<S::Message>> {
-    let mut in_a_row = 0;
+    let (mut in_a_row, mut has_slice) = (0, false);
     loop {
-        if connection.is_choked() {
-            let class = core.classes.of(connection.info.class);
-            class.count(|counts| counts.send_queue_full += 1);
-        }
-        while connection.paused.get() || connection.is_choked() {
-            if let Some(end) = end_of_paused(connection) {
-                return Some(end);
-            }
-            connection.reader.wait().await;
+        if (connection.paused.get() || connection.is_choked())
+            && let Some(end) = await_resumption(core, connection).await
+        {
+            return Some(end);
         }
         if let Some(reason) = connection.closing.borrow().clone() {
             // What is queued leaves first; the writer then shuts the socket down.
@@ -298,6 +293,16 @@ async fn frames<S: Service>(
             }
             Front::Frame(frame) => frame,
         };
+
+        let is_urgent = connection.info.class == ConnectionClass::Peer
+            || core.service(|service| service.is_urgent(buffer.frame(frame).bytes()));
+        if !is_urgent && !std::mem::take(&mut has_slice) && !core.slices.has_room() {
+            slices::wait(core, &Rc::default()).await;
+            has_slice = true;
+            // The connection may have been paused or closed meanwhile.
+            continue;
+        }
+
         if core.send_budget.is_tight()
             && !is_light(core, connection, buffer.frame(frame).bytes())
             && !await_send_memory(core, connection).await
@@ -310,6 +315,10 @@ async fn frames<S: Service>(
         let input = buffer.frame(frame);
         let verdict =
             core.step(|service, now, out| service.on_frame(now, connection.id, &input, out));
+        if !is_urgent {
+            core.slices.charge(core.last_activity_ns.get());
+        }
+
         match verdict {
             FrameVerdict::Continue => buffer.consume(frame),
             FrameVerdict::Pause => {
@@ -330,6 +339,24 @@ async fn frames<S: Service>(
             yield_now().await;
         }
     }
+}
+
+/// Waits until the connection may be read again. `Some` ends it.
+async fn await_resumption<S: Service>(
+    core: &Core<S>,
+    connection: &Connection<S::Message>,
+) -> Option<End<S::Message>> {
+    if connection.is_choked() {
+        let class = core.classes.of(connection.info.class);
+        class.count(|counts| counts.send_queue_full += 1);
+    }
+    while connection.paused.get() || connection.is_choked() {
+        if let Some(end) = end_of_paused(connection) {
+            return Some(end);
+        }
+        connection.reader.wait().await;
+    }
+    None
 }
 
 /// Why a connection ends that is not being read.

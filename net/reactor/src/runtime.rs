@@ -32,7 +32,7 @@ use crate::readiness::{self, BellReader};
 use crate::rings::{Inbox, Post, mailboxes};
 use crate::{
     admission, datagrams, descriptors, disk, driver, gauges, handshake, idle, listener, pinning,
-    signal, stalls, timer, turn,
+    signal, slices, stalls, timer, turn,
 };
 
 /// Mail taken before the turn ends and other tasks run: a core that is sent more than it can do
@@ -280,6 +280,7 @@ async fn serve<S: Service>(seed: Seed<S::Message>, service: ManuallyDrop<S>, soc
     disk::start(&core);
     monoio::spawn(signal::wake_yielded());
     monoio::spawn(turn::run(Rc::clone(&core)));
+    monoio::spawn(slices::run_jobs(Rc::clone(&core)));
     monoio::spawn(timer::run(Rc::clone(&core)));
     monoio::spawn(idle::run(Rc::clone(&core)));
     monoio::spawn(crate::revocations::run(Rc::clone(&core)));

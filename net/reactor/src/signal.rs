@@ -24,6 +24,10 @@ impl Signal {
         }
     }
 
+    pub fn is_set(&self) -> bool {
+        self.set.get()
+    }
+
     /// Lowers the flag without waiting.
     pub fn clear(&self) {
         self.set.set(false);

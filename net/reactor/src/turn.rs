@@ -4,14 +4,13 @@
 use std::rc::Rc;
 
 use highwater_base::disk::DiskRequest;
-use highwater_port::{
-    CloseKind, Command, ConnectionClass, ConnectionId, Outbox, SendPiece, Service,
-};
+use highwater_port::{CloseKind, Command, ConnectionClass, ConnectionId, SendPiece, Service};
 
 use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::mailbox::Envelope;
 use crate::security::PeerSecurity;
+use crate::slices::SLICE_NS;
 use crate::writer::Company;
 use crate::{admission, datagrams, dial, disk, listener, signal, stalls, timer, writer};
 
@@ -20,8 +19,10 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
     let mut commands = Vec::new();
     let mut requests = Vec::new();
     let mut touched: Vec<ConnectionId> = Vec::new();
+    let mut running_since_ns = None;
     loop {
         core.turn.wait().await;
+        let began_ns = *running_since_ns.get_or_insert(core.last_activity_ns.get());
         end_turn(&core, &mut commands, &mut requests, &mut touched);
         if let Some(pulse) = core.pulse {
             pulse.beat();
@@ -35,7 +36,12 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
         }
         timer::rearm(&core);
         core.idle.set();
-        if core.outbox(Outbox::take_pause) {
+
+        // A turn that mails its own core or empties a socket is followed by another one at once.
+        if !core.turn.is_set() {
+            running_since_ns = None;
+        } else if core.last_activity_ns.get() >= began_ns + SLICE_NS {
+            running_since_ns = None;
             signal::yield_now().await;
         }
     }
@@ -145,6 +151,7 @@ fn carry_out<S: Service>(
             let envelope = Envelope::Message(message);
             core.post.borrow_mut().send(to, envelope);
         }
+        Command::Continue(_, message) => core.slices.push_job(message),
         Command::Listen => listener::open_waiting(core),
         Command::Report(line) => (core.config.report)(&line),
         Command::StartAgain => crate::runtime::start_again(),

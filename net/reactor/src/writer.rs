@@ -27,6 +27,8 @@ const PIECES_PER_CALL_MAX: usize = 64;
 
 /// Plaintext that one connection encrypts before the others get their turn.
 const ENCRYPTED_PER_TURN_MAX: usize = 128 * 1024;
+/// Without TLS, a connection that has sent so much makes no further call before the others have run.
+const SENT_PER_TURN_MAX: usize = 256 * 1024;
 
 /// Bytes that are gathered for one send in the ring.
 const RING_BYTES_MAX: usize = 1024;
@@ -170,7 +172,7 @@ fn send_memory<S: Service>(
     connection: &Connection<S::Message>,
 ) -> io::Result<Progress> {
     let mut queue = connection.queue.borrow_mut();
-    let mut encrypted_bytes = 0;
+    let mut sent_bytes = 0;
     loop {
         match queue.front() {
             None => return Ok(Progress::Empty),
@@ -178,15 +180,16 @@ fn send_memory<S: Service>(
             Some(_) => {}
         }
         let sent = match connection.tls.borrow_mut().as_mut() {
+            None if sent_bytes >= SENT_PER_TURN_MAX => None,
             None => send_gathered(connection.fd, &queue, connection.sent.get())?,
-            Some(_) if encrypted_bytes >= ENCRYPTED_PER_TURN_MAX => None,
-            Some(session) => send_encrypted(connection, session, &queue)?
-                .inspect(|count| encrypted_bytes += count),
+            Some(_) if sent_bytes >= ENCRYPTED_PER_TURN_MAX => None,
+            Some(session) => send_encrypted(connection, session, &queue)?,
         };
-        match sent {
-            None => return Ok(Progress::Full),
-            Some(count) => advance(core, connection, &mut queue, count),
-        }
+        let Some(count) = sent else {
+            return Ok(Progress::Full);
+        };
+        sent_bytes += count;
+        advance(core, connection, &mut queue, count);
     }
 }
 

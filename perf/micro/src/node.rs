@@ -243,7 +243,7 @@ impl Node {
                         out.recycle(bytes);
                     }
                 }
-                Command::Mail(to, message) => {
+                Command::Mail(to, message) | Command::Continue(to, message) => {
                     self.messages += 1;
                     self.mail.push((core, to, message));
                 }

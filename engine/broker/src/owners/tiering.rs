@@ -94,7 +94,7 @@ impl BucketHost {
 
     fn wake(&mut self, cx: &mut Context<'_>) {
         if !std::mem::replace(&mut self.is_woken, true) {
-            cx.out.mail(cx.core.id, Message::Tier);
+            cx.out.continue_later(cx.core.id, Message::Tier);
         }
     }
 

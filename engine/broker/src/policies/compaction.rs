@@ -154,7 +154,7 @@ impl Compaction {
     /// The cleaner may be able to go on.
     pub fn wake(&mut self, core: &mut Core, out: &mut Outbox<Message>) {
         if !std::mem::replace(&mut self.is_woken, true) {
-            out.mail(core.id, Message::Compact);
+            out.continue_later(core.id, Message::Compact);
         }
     }
 

@@ -28,13 +28,22 @@ pub(crate) fn is_offered(core: &Core, api: ApiKey) -> bool {
 
 /// See [`ResponseSize::Small`]. Only a produce may be large itself: its batches have their own limit.
 pub(crate) fn has_small_response(frame: &[u8]) -> bool {
-    let key = frame
-        .first_chunk()
-        .and_then(|code| ApiKey::from_code(i16::from_be_bytes(*code)));
-    key.is_some_and(|key| {
+    api_of(frame).is_some_and(|key| {
         Api::of(key).response == Some(ResponseSize::Small)
             && (key == ApiKey::Produce || frame.len() < CHARGED_BYTES_MIN)
     })
+}
+
+/// Records go first, and so do the small requests that keep a session or a transaction going.
+pub(crate) fn is_urgent(frame: &[u8]) -> bool {
+    matches!(
+        api_of(frame),
+        Some(ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch)
+    ) || has_small_response(frame)
+}
+
+fn api_of(frame: &[u8]) -> Option<ApiKey> {
+    ApiKey::from_code(i16::from_be_bytes(*frame.first_chunk()?))
 }
 
 const ANNOUNCED: &str = "a frame comes on a connection that was announced";

@@ -49,6 +49,10 @@ impl Service for Shard {
         admission::has_small_response(frame)
     }
 
+    fn is_urgent(&self, frame: &[u8]) -> bool {
+        admission::is_urgent(frame)
+    }
+
     fn on_start(&mut self, now: Now, out: &mut Outbox<Message>) {
         self.core.store.take_attached(out.disk());
         announce_offline(&mut self.core, out);

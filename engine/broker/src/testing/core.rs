@@ -154,7 +154,9 @@ impl TestCore {
         for command in commands {
             match command {
                 Command::Send(id, piece) => self.send(id, piece),
-                Command::Mail(to, message) => mail.push((to, message)),
+                Command::Mail(to, message) | Command::Continue(to, message) => {
+                    mail.push((to, message))
+                }
                 Command::Resume(id) => self.resumed.push(id),
                 Command::Hold(file) => {
                     self.disk.inode_of(file);

@@ -42,6 +42,9 @@ pub trait Script: Sized + 'static {
         frame: &Frame<'_>,
         out: &mut Outbox<Self::Message>,
     ) -> FrameVerdict;
+    fn is_urgent(&self, _frame: &[u8]) -> bool {
+        true
+    }
     fn connection(&mut self, _new: ConnectionId, _out: &mut Outbox<Self::Message>) {}
     fn connected(
         &mut self,
@@ -95,6 +98,10 @@ pub struct Scripted<T>(pub T);
 
 impl<T: Script> Service for Scripted<T> {
     type Message = T::Message;
+
+    fn is_urgent(&self, frame: &[u8]) -> bool {
+        self.0.is_urgent(frame)
+    }
 
     fn on_start(&mut self, _now: Now, _out: &mut Outbox<T::Message>) {}
 

@@ -1,0 +1,116 @@
+//! Work that can wait runs in slices of time, and the core serves new inputs between two of them.
+//!
+//! That is a client's request that is not urgent, and each step of a background job. Disk completions,
+//! peers and urgent requests never wait here, so one slice at most is ahead of them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use highwater_port::Service;
+
+use crate::clock::now;
+use crate::core_state::Core;
+use crate::parking::Parking;
+use crate::signal::{Signal, yield_now};
+
+/// A slice ends with the step that passes this time.
+pub(crate) const SLICE_NS: u64 = 250_000;
+
+/// The current slice of a core, and the work that waits for the next ones.
+pub(crate) struct Slices<M> {
+    spent_ns: Cell<u64>,
+    /// Tasks in order of arrival: one per connection at most, and [`run_jobs`].
+    line: RefCell<VecDeque<Rc<Signal>>>,
+    /// The first task of the line takes it while it parks.
+    parking: Cell<Option<Parking>>,
+    /// The messages of `Outbox::continue_later`. A job has one at a time.
+    jobs: RefCell<VecDeque<M>>,
+    has_jobs: Signal,
+}
+
+impl<M> Slices<M> {
+    pub fn new() -> Slices<M> {
+        Slices {
+            spent_ns: Cell::new(0),
+            line: RefCell::default(),
+            parking: Cell::new(Some(Parking::new().expect("an eventfd can be made"))),
+            jobs: RefCell::default(),
+            has_jobs: Signal::default(),
+        }
+    }
+
+    /// Whether work may run without [`wait`].
+    pub fn has_room(&self) -> bool {
+        self.spent_ns.get() < SLICE_NS && self.line.borrow().is_empty()
+    }
+
+    /// Counts a step that has just ended against the slice.
+    pub fn charge(&self, began_ns: u64) {
+        let took_ns = now().monotonic_ns - began_ns;
+        self.spent_ns.update(|it| it + took_ns);
+    }
+
+    pub fn push_job(&self, message: M) {
+        self.jobs.borrow_mut().push_back(message);
+        self.has_jobs.set();
+    }
+}
+
+/// Waits until the caller may do one step. `own` is used for nothing else, and the wait is not cancelled.
+pub(crate) async fn wait<S: Service>(core: &Core<S>, own: &Rc<Signal>) {
+    let slices = &core.slices;
+    slices.line.borrow_mut().push_back(Rc::clone(own));
+    if slices.line.borrow().len() > 1 {
+        own.wait().await;
+    }
+
+    if slices.spent_ns.get() >= SLICE_NS {
+        serve_inputs(core).await;
+        slices.spent_ns.set(0);
+    }
+
+    // The next task runs when the caller has done its step.
+    let mut line = slices.line.borrow_mut();
+    line.pop_front();
+    if let Some(next) = line.front() {
+        next.set();
+    }
+}
+
+async fn serve_inputs<S: Service>(core: &Core<S>) {
+    let parking = core.slices.parking.take();
+    let mut parking = parking.expect("only the first of the line parks");
+    let active_ns = core.last_activity_ns.get();
+
+    parking.park().await;
+    yield_now().await;
+
+    // The writes of what has just run reach the kernel only with the next entry into the ring.
+    if core.last_activity_ns.get() != active_ns {
+        parking.park().await;
+    }
+    core.slices.parking.set(Some(parking));
+}
+
+/// The task that steps background jobs in turn.
+pub(crate) async fn run_jobs<S: Service>(core: Rc<Core<S>>) {
+    let (slices, own) = (&core.slices, Rc::default());
+    loop {
+        let next = slices.jobs.borrow_mut().pop_front();
+        let Some(message) = next else {
+            slices.has_jobs.wait().await;
+            continue;
+        };
+
+        // A job chooses the size of its steps, so each one begins a slice.
+        slices.spent_ns.set(SLICE_NS);
+        wait(&core, &own).await;
+        if core.stopped.get() {
+            return;
+        }
+
+        core.step(|service, now, out| service.on_message(now, core.id, message, out));
+        slices.charge(core.last_activity_ns.get());
+    }
+}
