@@ -371,6 +371,20 @@ impl Core {
         out: &mut Outbox<Message>,
         encode: impl FnOnce(&Core, &mut Vec<u8>) -> Result<(), EncodeError>,
     ) {
+        if let Some(bytes) = self.begin_response(request, 0, out, encode) {
+            self.complete_bytes(request, bytes, out);
+        }
+    }
+
+    /// Encodes a response up to its last `rest_bytes`. If `encode` fails, it closes the connection.
+    #[inline]
+    pub fn begin_response(
+        &mut self,
+        request: &Request,
+        rest_bytes: usize,
+        out: &mut Outbox<Message>,
+        encode: impl FnOnce(&Core, &mut Vec<u8>) -> Result<(), EncodeError>,
+    ) -> Option<Vec<u8>> {
         let mut bytes = out.take_bytes();
         bytes.extend_from_slice(&[0; 4]);
         highwater_wire::header::encode_response_header(
@@ -384,7 +398,7 @@ impl Core {
             // Only a response beyond what its length fields hold gets here.
             tracing::error!(%error, api = ?request.api_key, "a response could not be encoded");
             out.close(request.connection, CloseReason::new(error.to_string()));
-            return;
+            return None;
         }
         if let throttle_ms @ 1.. = self.throttle_ms(request)
             && let Some(at) = request.api_key.throttle_position(request.version)
@@ -393,10 +407,10 @@ impl Core {
         }
         self.connections
             .response_sizes
-            .note(request.api_key, bytes.len());
-        let length = (bytes.len() - 4) as u32;
+            .note(request.api_key, bytes.len() + rest_bytes);
+        let length = (bytes.len() + rest_bytes - 4) as u32;
         bytes[..4].copy_from_slice(&length.to_be_bytes());
-        self.complete_bytes(request, bytes, out);
+        Some(bytes)
     }
 
     /// Puts a response that is one run of bytes into the request's slot.

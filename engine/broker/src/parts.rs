@@ -4,6 +4,7 @@ pub mod context;
 pub mod coordinators;
 pub mod fetch;
 pub mod host;
+pub mod long_responses;
 pub mod produce;
 pub mod query;
 pub mod queues;

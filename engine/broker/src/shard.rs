@@ -50,6 +50,7 @@ use crate::owners::tiering::BucketHost;
 use crate::parts::context::Context;
 use crate::parts::coordinators::Coordinators;
 use crate::parts::fetch::table::Fetches;
+use crate::parts::long_responses::LongResponses;
 use crate::parts::produce::Produces;
 use crate::parts::query::Queries;
 use crate::parts::queues::Queues;
@@ -66,6 +67,7 @@ pub struct Shard {
     pub(crate) produces: Produces,
     pub(crate) fetches: Fetches,
     pub(crate) queries: Queries,
+    pub(crate) long_responses: LongResponses,
     pub(crate) queues: Queues,
     pub(crate) coordinators: Coordinators,
     pub(crate) owners: Owners,
@@ -125,6 +127,7 @@ impl Shard {
             produces: Produces::new(config.tail_cache_mb << 20),
             fetches: Fetches::new(limits.subscribed_partitions),
             queries: Queries::default(),
+            long_responses: LongResponses::default(),
             queues: Queues::new(&limits),
             coordinators: Coordinators::new(config, &limits, parts.group_id_seed),
             core: Core {
@@ -198,6 +201,7 @@ impl Shard {
             produces: &mut self.produces,
             fetches: &mut self.fetches,
             queries: &mut self.queries,
+            long_responses: &mut self.long_responses,
             queues: &mut self.queues,
             coordinators: &mut self.coordinators,
         };

@@ -206,6 +206,14 @@ pub fn put_array<'a, T: Element<'a>>(
     Ok(())
 }
 
+/// Appends the length of an array whose elements are encoded separately.
+///
+/// # Errors
+/// Too long.
+pub fn put_array_length(out: &mut Vec<u8>, len: usize, flexible: bool) -> Result<(), EncodeError> {
+    put_length(out, Some(len), false, flexible, "array")
+}
+
 /// Appends an array or null.
 ///
 /// # Errors

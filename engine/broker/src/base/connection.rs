@@ -365,6 +365,18 @@ impl Connection {
         }
     }
 
+    /// Later requests that read `state` wait for the response to this one.
+    pub fn hold_back(&mut self, sequence: u64, state: State) {
+        if let Some(Slot::Waiting {
+            changes: changes @ None,
+            ..
+        }) = self.slot(sequence)
+        {
+            *changes = Some(state);
+            self.order.began(state);
+        }
+    }
+
     /// Whether the request has no answer yet.
     pub fn is_waiting(&mut self, sequence: u64) -> bool {
         matches!(self.slot(sequence), Some(Slot::Waiting { .. }))

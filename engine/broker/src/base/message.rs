@@ -88,6 +88,8 @@ pub enum Message {
     ),
     /// From this same core: batches wait to be decompressed, so it takes another turn.
     Unpack,
+    /// From this same core: the next slice of a long response may be encoded.
+    LongResponse,
     /// From this same core, through another thread: the verdict on a password or a token.
     Verified(Box<crate::base::caller::Verified>),
     /// What the sender has charged to quotas: buckets and nanoseconds.

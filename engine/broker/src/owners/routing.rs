@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 
 use highwater_base::{NodeId, Now};
 use highwater_replication::Contact;
-use highwater_wire::EncodeError;
 
 use crate::base::request::{Arrived, HeldRequest};
 use crate::core::Core;
@@ -33,7 +32,7 @@ struct Held {
     answers_until_ns: u64,
     is_answered: bool,
     lacks_leader: fn(&Core, &HeldRequest) -> bool,
-    encode: fn(&Core, &HeldRequest, &mut Vec<u8>) -> Result<(), EncodeError>,
+    respond: fn(&mut Context<'_>, &HeldRequest),
 }
 
 /// See the module.
@@ -132,7 +131,7 @@ impl Routing {
         cx: &mut Context<'_>,
         arrived: &Arrived<'_>,
         lacks_leader: fn(&Core, &HeldRequest) -> bool,
-        encode: fn(&Core, &HeldRequest, &mut Vec<u8>) -> Result<(), EncodeError>,
+        respond: fn(&mut Context<'_>, &HeldRequest),
     ) -> bool {
         let Some(view) = &cx.core.cluster else {
             return false;
@@ -154,7 +153,7 @@ impl Routing {
             answers_until_ns: now.plus_ms(PING_MS),
             is_answered: false,
             lacks_leader,
-            encode,
+            respond,
         });
         true
     }
@@ -175,7 +174,7 @@ impl Routing {
 
     /// Responds to the requests whose partitions have reachable leaders, and to those that time out.
     pub fn respond(&mut self, cx: &mut Context<'_>) {
-        let (now, core, out) = (cx.now, &mut *cx.core, &mut *cx.out);
+        let (now, core) = (cx.now, &*cx.core);
         let is_due = self.deadline_ns().is_some_and(|at| now.reached(at));
         let has_news = std::mem::take(&mut self.has_news) | is_due;
         if self.held.is_empty() || !has_news && self.seen == core.image.version() {
@@ -190,15 +189,13 @@ impl Routing {
         for mut held in std::mem::take(&mut self.held) {
             held.is_answered |= answered.is_none_or(|answered| answered >= held.question)
                 || now.reached(held.answers_until_ns);
-            let waits = expects_leaders && (held.lacks_leader)(core, &held.request);
+            let waits = expects_leaders && (held.lacks_leader)(cx.core, &held.request);
             if !held.is_answered || waits {
                 self.held.push(held);
                 continue;
             }
             self.held_bytes -= held.bytes;
-            core.respond(&held.request.request, out, |core, bytes| {
-                (held.encode)(core, &held.request, bytes)
-            });
+            (held.respond)(cx, &held.request);
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::parts::fetch::FetchContext;
 use crate::parts::fetch::table::Fetches;
 use crate::parts::host::requests::{Ask, ClientRequest, Route};
 use crate::parts::host::{Event, HostContext, LogEvent};
+use crate::parts::long_responses::LongResponses;
 use crate::parts::produce::Produces;
 use crate::parts::query::{Queries, TopicQuery};
 use crate::parts::queues::Queues;
@@ -30,6 +31,7 @@ pub struct Context<'a> {
     pub produces: &'a mut Produces,
     pub fetches: &'a mut Fetches,
     pub queries: &'a mut Queries,
+    pub long_responses: &'a mut LongResponses,
     pub queues: &'a mut Queues,
     pub coordinators: &'a mut Coordinators,
 }

@@ -159,6 +159,8 @@ crate::base::apis::with_apis!(define_handlers);
 #[cfg(test)]
 mod config_tests;
 #[cfg(test)]
+mod long_response_tests;
+#[cfg(test)]
 mod named_twice_tests;
 
 #[cfg(test)]

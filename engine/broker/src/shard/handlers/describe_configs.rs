@@ -1,6 +1,8 @@
 //! DescribeConfigs (key 32): every key with value, source, type, synonyms and documentation
 //! (KIP-133, KIP-226, KIP-569). Always complete: old clients write back what they read here.
 
+mod sliced;
+
 use std::collections::BTreeMap;
 
 use highwater_base::ErrorCode;
@@ -108,26 +110,35 @@ struct Resource {
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeConfigsRequest::parse)?;
     let request = arrived.request;
+    if decoded.resources.len() > sliced::SLICE_RESOURCES {
+        sliced::begin(cx, &request, &decoded);
+        return Ok(());
+    }
+
+    let mut room = RESOURCES_PER_ANSWER_MAX;
     cx.core.respond(&request, cx.out, |core, bytes| {
-        encode(core, &request, &decoded, bytes)
+        with_results(core, &request, &decoded, &mut room, |results| {
+            encode(request.version, results, bytes)
+        })
     });
     Ok(())
 }
 
-fn encode(
+/// Passes the requested resources to `encode`. `room` is how many more fit the response.
+fn with_results<T>(
     core: &Core,
     request: &Request,
     decoded: &DescribeConfigsRequest<'_>,
-    bytes: &mut Vec<u8>,
-) -> Encoded {
-    let (version, access) = (request.version, core.access(request));
+    room: &mut usize,
+    encode: impl FnOnce(&[DescribeConfigsResult<'_>]) -> T,
+) -> T {
+    let access = core.access(request);
     let requested = distinct(decoded.resources.iter());
-    let mut room = RESOURCES_PER_ANSWER_MAX;
     let resources: Vec<Resource> = requested
         .iter()
         .map(|requested| {
-            let found = describe(core, access, requested, room);
-            room -= usize::from(!found.entries.is_empty());
+            let found = describe(core, access, requested, *room);
+            *room -= usize::from(!found.entries.is_empty());
             found
         })
         .collect();
@@ -169,8 +180,12 @@ fn encode(
             ..Default::default()
         })
         .collect();
+    encode(&results)
+}
+
+fn encode(version: i16, results: &[DescribeConfigsResult<'_>], bytes: &mut Vec<u8>) -> Encoded {
     let response = DescribeConfigsResponse {
-        results: Array::from(&results),
+        results: Array::from(results),
         ..Default::default()
     };
     response.encode(version, bytes)
@@ -515,75 +530,4 @@ fn retention_hours(core: &Core) -> Entry {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn requested<'a>(name: &'a str, keys: Option<&'a [&'a str]>) -> DescribeConfigsResource<'a> {
-        DescribeConfigsResource {
-            resource_type: RESOURCE_TOPIC,
-            resource_name: name,
-            configuration_keys: keys.map(Array::from),
-        }
-    }
-
-    fn kept(keys: &Keys<'_>) -> Vec<String> {
-        let entry = |key: &'static topic::ConfigKey| Entry {
-            name: key.name.to_string(),
-            value: Some(key.default.to_string()),
-            source: SOURCE_DEFAULT,
-            kind: key.kind,
-            documentation: key.documentation,
-            read_only: false,
-            synonyms: Vec::new(),
-        };
-        let mut resource = Resource::described(topic::KEYS.iter().map(entry).collect());
-        resource.keep(keys);
-        resource
-            .entries
-            .into_iter()
-            .map(|entry| entry.name)
-            .collect()
-    }
-
-    #[test]
-    fn a_resource_named_often_is_described_once() {
-        let requested = distinct(
-            [
-                requested("a", Some(&["segment.ms"])),
-                requested("b", None),
-                requested("a", Some(&["no.such.key", "retention.ms", "segment.ms"])),
-                requested("b", Some(&["retention.ms"])),
-            ]
-            .into_iter(),
-        );
-        let names: Vec<&str> = requested.iter().map(|requested| requested.name).collect();
-        assert_eq!(names, ["a", "b"]);
-        assert_eq!(kept(&requested[0].keys), ["retention.ms", "segment.ms"]);
-        assert_eq!(kept(&requested[1].keys).len(), topic::KEYS.len());
-    }
-
-    #[test]
-    fn a_refusal_that_quotes_a_long_name_fits_its_answer() {
-        let name = "x".repeat(32_767);
-        let refused = Resource::refused(ErrorCode::InvalidRequest, format!("no broker {name}"));
-        let result = DescribeConfigsResult {
-            error_message: refused.message.as_deref(),
-            resource_name: &name,
-            ..Default::default()
-        };
-        let results = [result];
-        let response = DescribeConfigsResponse {
-            results: Array::from(&results),
-            ..Default::default()
-        };
-        for version in 1..=4 {
-            response.encode(version, &mut Vec::new()).expect("fits");
-        }
-    }
-
-    #[test]
-    fn an_empty_list_of_keys_means_all_keys() {
-        let requested = distinct([requested("a", Some(&[]))].into_iter());
-        assert_eq!(kept(&requested[0].keys).len(), topic::KEYS.len());
-    }
-}
+mod tests;

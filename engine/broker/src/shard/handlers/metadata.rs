@@ -1,6 +1,8 @@
 //! Metadata (key 3): brokers, topics, partitions, leaders; creates missing topics where both the
 //! request and the broker allow it.
 
+mod sliced;
+
 use std::collections::BTreeSet;
 
 use highwater_base::mutants::mutant;
@@ -37,13 +39,11 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     if names_any
         && owners
             .routing
-            .await_leaders(cx, arrived, lacks_leader, encode_held)
+            .await_leaders(cx, arrived, lacks_leader, respond_held)
     {
         return Ok(());
     }
-    cx.core.respond(&request, cx.out, |core, bytes| {
-        encode(core, &request, &decoded, bytes)
-    });
+    respond(cx, &request, &decoded);
     if cx.core.is_isolated() {
         // librdkafka asks the same node again and again for a leader, for as long as it has a connection.
         let reason = "this node is cut off from its cluster: clients must use another node";
@@ -65,14 +65,24 @@ fn lacks_leader(core: &Core, held: &HeldRequest) -> bool {
         })
 }
 
-fn encode_held(core: &Core, held: &HeldRequest, bytes: &mut Vec<u8>) -> Encoded {
-    let decoded = held.decode(MetadataRequest::parse);
-    encode(core, &held.request, &decoded, bytes)
+fn respond_held(cx: &mut Context<'_>, held: &HeldRequest) {
+    respond(cx, &held.request, &held.decode(MetadataRequest::parse));
+}
+
+fn respond(cx: &mut Context<'_>, request: &Request, decoded: &MetadataRequest<'_>) {
+    // An isolated node closes the connection next, so its response cannot wait.
+    if sliced::is_long(&cx.core.image, named(request.version, decoded)) && !cx.core.is_isolated() {
+        return sliced::begin(cx, request, decoded);
+    }
+    cx.core.respond(request, cx.out, |core, bytes| {
+        encode(core, request, decoded, bytes)
+    });
 }
 
 /// The missing topics exist now, or could not be created: the rows say which.
 fn encode_later(to: Respond<'_>, _outcome: &ChangeOutcome) -> Encoded {
-    encode_held(to.core, to.held, to.bytes)
+    let decoded = to.held.decode(MetadataRequest::parse);
+    encode(to.core, &to.held.request, &decoded, to.bytes)
 }
 
 /// The topics that a request names. Version 0 means all topics with an empty list, later ones with null.
@@ -90,19 +100,21 @@ fn encode(
     decoded: &MetadataRequest<'_>,
     bytes: &mut Vec<u8>,
 ) -> Encoded {
-    let (version, access) = (request.version, core.access(request));
-    let cluster_id = core.node.cluster_id.to_string();
-    let advertised = core.on_listener(request, core.brokers());
-    let brokers: Vec<MetadataResponseBroker<'_>> = advertised
-        .iter()
-        .map(|broker| MetadataResponseBroker {
-            node_id: broker.id,
-            host: &broker.host,
-            port: i32::from(broker.port),
-            rack: broker.rack.as_deref(),
-        })
-        .collect();
     let rows = permitted_rows(core, request, decoded);
+    with_topics(core, request, decoded, &rows, |topics| {
+        encode_around(core, request, decoded, topics, bytes)
+    })
+}
+
+/// Looks up the partitions of `rows`, and passes the response's topics to `encode`.
+fn with_topics<T>(
+    core: &Core,
+    request: &Request,
+    decoded: &MetadataRequest<'_>,
+    rows: &[TopicRow<'_>],
+    encode: impl FnOnce(&[MetadataResponseTopic<'_>]) -> T,
+) -> T {
+    let (version, access) = (request.version, core.access(request));
     let lists =
         ReplicaLists::of(core, rows.iter().filter_map(|row| row.topic)).for_request(core, request);
     let partitions: Vec<Vec<MetadataResponsePartition<'_>>> = rows
@@ -127,11 +139,34 @@ fn encode(
             ),
         })
         .collect();
+    encode(&topics)
+}
+
+/// Encodes the response that has these topics.
+fn encode_around(
+    core: &Core,
+    request: &Request,
+    decoded: &MetadataRequest<'_>,
+    topics: &[MetadataResponseTopic<'_>],
+    bytes: &mut Vec<u8>,
+) -> Encoded {
+    let (version, access) = (request.version, core.access(request));
+    let cluster_id = core.node.cluster_id.to_string();
+    let advertised = core.on_listener(request, core.brokers());
+    let brokers: Vec<MetadataResponseBroker<'_>> = advertised
+        .iter()
+        .map(|broker| MetadataResponseBroker {
+            node_id: broker.id,
+            host: &broker.host,
+            port: i32::from(broker.port),
+            rack: broker.rack.as_deref(),
+        })
+        .collect();
     let response = MetadataResponse {
         brokers: Array::from(&brokers),
         cluster_id: Some(&cluster_id),
         controller_id: core.controller_id(),
-        topics: Array::from(&topics),
+        topics: Array::from(topics),
         cluster_authorized_operations: if_requested(
             decoded.include_cluster_authorized_operations,
             access,

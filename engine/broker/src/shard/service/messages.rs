@@ -1,7 +1,7 @@
 //! Routes one message from a core.
 
 use highwater_base::{CoreId, NodeId, Now};
-use highwater_meta::change::Origin;
+use highwater_meta::change::{Change, Origin};
 use highwater_port::Outbox;
 use highwater_tiering::checkpointer::messages::Envelope;
 use highwater_tiering::host::{Done, Input};
@@ -27,11 +27,7 @@ impl Shard {
                 let (owners, mut cx) = self.split(now, out);
                 owners.metadata.node().applied_by(&mut cx, from, upto);
             }
-            Message::Change { ticket, change } => {
-                let ((owners, mut cx), node, core) = (self.split(now, out), None, from);
-                let origin = Origin { node, core, ticket };
-                owners.metadata.node().submit(&mut cx, origin, *change);
-            }
+            Message::Change { ticket, change } => self.submit(now, from, ticket, *change, out),
             Message::ChangeDone { ticket, outcome } => {
                 let (owners, mut cx) = self.split(now, out);
                 owners.metadata.changes.complete(&mut cx, ticket, &outcome);
@@ -41,6 +37,7 @@ impl Shard {
                 .append_for(core, policies, now, from, forward, out),
             Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
             Message::Unpack => core.unpacking.is_scheduled = false,
+            Message::LongResponse => self.long_responses.step(core, out),
             Message::Fetch(mail) => self
                 .split(now, out)
                 .1
@@ -82,6 +79,23 @@ impl Shard {
                 unreachable!("it comes from the operations thread, or with a connection")
             }
         }
+    }
+
+    fn submit(
+        &mut self,
+        now: Now,
+        core: CoreId,
+        ticket: u64,
+        change: Change,
+        out: &mut Outbox<Message>,
+    ) {
+        let origin = Origin {
+            node: None,
+            core,
+            ticket,
+        };
+        let (owners, mut cx) = self.split(now, out);
+        owners.metadata.node().submit(&mut cx, origin, change);
     }
 
     fn step_checkpoint(

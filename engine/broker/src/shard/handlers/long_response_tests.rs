@@ -1,0 +1,198 @@
+//! A response that is encoded in slices has the rows of short ones, and holds only its own connection.
+
+use highwater_port::{ConnectionId, FrameVerdict};
+use highwater_wire::ApiKey;
+use highwater_wire::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
+};
+use highwater_wire::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
+
+use super::alter_configs::RESOURCE_TOPIC;
+use crate::testing::TestNode;
+
+/// More than the 127 whose number fits one byte in a flexible version.
+const TOPICS: usize = 200;
+
+fn node_with_topics() -> (TestNode, Vec<String>) {
+    let names = Vec::from_iter((0..TOPICS).map(|it| format!("topic-{it:03}")));
+    let topics = Vec::from_iter(names.iter().map(|it| (it.as_str(), 10)));
+    (TestNode::new(1, &topics), names)
+}
+
+fn metadata_of(names: Option<&[String]>, version: i16) -> Vec<u8> {
+    let topics = Vec::from_iter(
+        names
+            .into_iter()
+            .flatten()
+            .map(|name| MetadataRequestTopic {
+                name: Some(name),
+                ..Default::default()
+            }),
+    );
+    let request = MetadataRequest {
+        topics: (names.is_some() || version == 0).then(|| (&topics).into()),
+        include_topic_authorized_operations: version >= 8,
+        ..Default::default()
+    };
+    let mut body = Vec::new();
+    request.encode(version, &mut body).unwrap();
+    body
+}
+
+fn configs_of(names: &[String], keys: &[&str], version: i16) -> Vec<u8> {
+    let resources = Vec::from_iter(names.iter().map(|name| DescribeConfigsResource {
+        resource_type: RESOURCE_TOPIC,
+        resource_name: name,
+        configuration_keys: Some(keys.into()),
+    }));
+    let request = DescribeConfigsRequest {
+        resources: (&resources).into(),
+        include_synonyms: true,
+        include_documentation: version >= 3,
+    };
+    let mut body = Vec::new();
+    request.encode(version, &mut body).unwrap();
+    body
+}
+
+/// Returns the response, and the turns that it has taken.
+fn await_response(
+    node: &mut TestNode,
+    client: ConnectionId,
+    api: ApiKey,
+    version: i16,
+) -> (Vec<u8>, usize) {
+    let found = (1..1000).find_map(|turns| {
+        node.turn(0);
+        Some((node.answers(0, client, api, version).pop()?, turns))
+    });
+    found.expect("a response")
+}
+
+fn call(node: &mut TestNode, api: ApiKey, version: i16, body: &[u8]) -> (Vec<u8>, usize) {
+    let client = node.connect(0);
+    node.request(0, client, api, version, body);
+    let response = await_response(node, client, api, version);
+    node.disconnect(0, client);
+    response
+}
+
+#[test]
+fn long_metadata_equals_its_short_parts_in_every_version() {
+    let (mut node, names) = node_with_topics();
+    let with_invalid = [&names[..], &["in/valid".to_owned()]].concat();
+    for version in 0..=13 {
+        let mut ask = |names| {
+            call(
+                &mut node,
+                ApiKey::Metadata,
+                version,
+                &metadata_of(names, version),
+            )
+        };
+        for (requested, listed) in [(None, &names), (Some(&with_invalid[..]), &with_invalid)] {
+            let (long, turns) = ask(requested);
+            assert!(turns > 3, "version {version}: {turns} turns");
+
+            let parts = Vec::from_iter(listed.chunks(50).map(|it| ask(Some(it))));
+            assert!(parts.iter().all(|(_, turns)| *turns == 1));
+            let parts = Vec::from_iter(
+                parts
+                    .iter()
+                    .map(|it| MetadataResponse::parse(version, &it.0).unwrap()),
+            );
+            let rows = Vec::from_iter(parts.iter().flat_map(|it| it.topics));
+            let mut joined = Vec::new();
+            MetadataResponse {
+                topics: (&rows).into(),
+                ..parts[0]
+            }
+            .encode(version, &mut joined)
+            .unwrap();
+            assert!(long == joined, "version {version}");
+        }
+    }
+}
+
+#[test]
+fn long_configurations_equal_their_short_parts_in_every_version() {
+    let (mut node, mut names) = node_with_topics();
+    names.push("unknown".to_owned());
+    let twice = [&names[..], &names].concat();
+    for version in 1..=4 {
+        for keys in [&[][..], &["segment.ms"]] {
+            let api = ApiKey::DescribeConfigs;
+            let mut ask = |names| call(&mut node, api, version, &configs_of(names, keys, version));
+            let (long, turns) = ask(&twice);
+            assert!(turns > TOPICS / 8, "version {version}: {turns} turns");
+
+            let parts = Vec::from_iter(names.chunks(3).map(|it| ask(it).0));
+            let rows = |bytes| {
+                DescribeConfigsResponse::parse(version, bytes)
+                    .unwrap()
+                    .results
+            };
+            assert!(
+                rows(&long).iter().eq(parts.iter().flat_map(|it| rows(it))),
+                "version {version}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_long_response_is_charged_at_once_and_holds_back_only_its_own_connection() {
+    let (mut node, names) = node_with_topics();
+    let (api, client, gone) = (ApiKey::DescribeConfigs, node.connect(0), node.connect(0));
+    let held_bytes = |node: &mut TestNode| {
+        node.shard(0)
+            .core
+            .connections
+            .get(client)
+            .unwrap()
+            .footprint()
+            .own
+    };
+    node.request(0, gone, api, 1, &configs_of(&names, &[], 1));
+    node.request(0, client, api, 1, &configs_of(&names, &[], 1));
+    let charged = held_bytes(&mut node);
+
+    assert_eq!(
+        call(&mut node, api, 1, &configs_of(&names[..1], &[], 1)).1,
+        1
+    );
+    let verdict = node.request(0, client, ApiKey::IncrementalAlterConfigs, 0, &[0; 5]);
+    assert!(matches!(verdict, FrameVerdict::Defer), "{verdict:?}");
+
+    node.disconnect(0, gone);
+    let bytes = await_response(&mut node, client, api, 1).0.len();
+    assert!(
+        (bytes * 3 / 4..2 * bytes).contains(&charged),
+        "{charged} for {bytes} bytes"
+    );
+    assert_eq!((node.resumed(0), held_bytes(&mut node)), (vec![client], 0));
+}
+
+#[test]
+fn a_topic_that_is_deleted_between_two_slices_is_not_listed() {
+    let (mut node, names) = node_with_topics();
+    let client = node.connect(0);
+    node.request(0, client, ApiKey::Metadata, 9, &metadata_of(None, 9));
+
+    let topic_id = node
+        .shard(0)
+        .core
+        .topic_id_of(&names[TOPICS - 1])
+        .unwrap()
+        .0;
+    node.apply(&[highwater_meta::MetadataRecord::TopicDeleted { topic_id }]);
+
+    let (response, _) = await_response(&mut node, client, ApiKey::Metadata, 9);
+    let topics = MetadataResponse::parse(9, &response).unwrap().topics;
+    assert!(
+        topics
+            .iter()
+            .map(|it| it.name.unwrap())
+            .eq(&names[..TOPICS - 1])
+    );
+}
