@@ -19,9 +19,9 @@ use crate::view::filtered;
 /// How long a core may take to answer.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// Partitions a core looks at for one question.
-const PARTITIONS_PER_QUESTION_MAX: usize = 4096;
+const PARTITIONS_PER_QUESTION_MAX: usize = 1024;
 /// Topics in one answer of a core.
-const TOPICS_PER_QUESTION_MAX: usize = 1024;
+const TOPICS_PER_QUESTION_MAX: usize = 512;
 /// Connections listed per core.
 pub const CONNECTIONS_LISTED_MAX: usize = 1000;
 
