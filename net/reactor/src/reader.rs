@@ -6,7 +6,7 @@ use std::rc::Rc;
 use highwater_base::CoreId;
 use highwater_port::{
     CHARGED_BYTES_MIN, CloseKind, CloseReason, ConnectFailure, ConnectionClass, ConnectionInfo,
-    FrameVerdict, Service,
+    Frame, FrameVerdict, Service,
 };
 use highwater_tls::certificate::Certificate;
 
@@ -309,17 +309,8 @@ async fn frames<S: Service>(
         {
             return Some(End::Closed(closed_by_other_end(connection)));
         }
-        connection
-            .next_frame_bytes_max
-            .set(connection.frame_limit());
-        let input = buffer.frame(frame);
-        let verdict =
-            core.step(|service, now, out| service.on_frame(now, connection.id, &input, out));
-        if !is_urgent {
-            core.slices.charge(core.last_activity_ns.get());
-        }
 
-        match verdict {
+        match step_frame(core, connection, &buffer.frame(frame), is_urgent) {
             FrameVerdict::Continue => buffer.consume(frame),
             FrameVerdict::Pause => {
                 buffer.consume(frame);
@@ -339,6 +330,22 @@ async fn frames<S: Service>(
             yield_now().await;
         }
     }
+}
+
+fn step_frame<S: Service>(
+    core: &Core<S>,
+    connection: &Connection<S::Message>,
+    frame: &Frame<'_>,
+    is_urgent: bool,
+) -> FrameVerdict {
+    connection
+        .next_frame_bytes_max
+        .set(connection.frame_limit());
+    let verdict = core.step(|service, now, out| service.on_frame(now, connection.id, frame, out));
+    if !is_urgent {
+        core.slices.charge(core.last_activity_ns.get());
+    }
+    verdict
 }
 
 /// Waits until the connection may be read again. `Some` ends it.

@@ -19,10 +19,9 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
     let mut commands = Vec::new();
     let mut requests = Vec::new();
     let mut touched: Vec<ConnectionId> = Vec::new();
-    let mut running_since_ns = None;
+    let mut following_since_ns = None;
     loop {
         core.turn.wait().await;
-        let began_ns = *running_since_ns.get_or_insert(core.last_activity_ns.get());
         end_turn(&core, &mut commands, &mut requests, &mut touched);
         if let Some(pulse) = core.pulse {
             pulse.beat();
@@ -38,10 +37,11 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
         core.idle.set();
 
         // A turn that mails its own core or empties a socket is followed by another one at once.
+        let now_ns = core.last_activity_ns.get();
         if !core.turn.is_set() {
-            running_since_ns = None;
-        } else if core.last_activity_ns.get() >= began_ns + SLICE_NS {
-            running_since_ns = None;
+            following_since_ns = None;
+        } else if now_ns >= *following_since_ns.get_or_insert(now_ns) + SLICE_NS {
+            following_since_ns = None;
             signal::yield_now().await;
         }
     }
