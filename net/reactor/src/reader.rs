@@ -297,7 +297,7 @@ async fn frames<S: Service>(
         let is_urgent = connection.info.class == ConnectionClass::Peer
             || core.service(|service| service.is_urgent(buffer.frame(frame).bytes()));
         if !is_urgent && !std::mem::take(&mut has_slice) && !core.slices.has_room() {
-            slices::wait(core, &Rc::default()).await;
+            slices::wait(core).await;
             has_slice = true;
             // The connection may have been paused or closed meanwhile.
             continue;

@@ -1,7 +1,7 @@
 //! Work that can wait runs in slices of time, and the core serves new inputs between two of them.
 //!
 //! That is a client's request that is not urgent, and each step of a background job. Disk completions,
-//! peers and urgent requests never wait here, so one slice at most is ahead of them.
+//! peers and urgent requests never wait here, so one slice of each kind at most is ahead of them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -20,7 +20,7 @@ pub(crate) const SLICE_NS: u64 = 250_000;
 /// The current slice of a core, and the work that waits for the next ones.
 pub(crate) struct Slices<M> {
     spent_ns: Cell<u64>,
-    /// Tasks in order of arrival: one per connection at most, and [`run_jobs`].
+    /// Tasks in order of arrival: one per connection at most.
     line: RefCell<VecDeque<Rc<Signal>>>,
     /// The first task of the line takes it while it parks.
     parking: Cell<Option<Parking>>,
@@ -57,16 +57,19 @@ impl<M> Slices<M> {
     }
 }
 
-/// Waits until the caller may do one step. `own` is used for nothing else, and the wait is not cancelled.
-pub(crate) async fn wait<S: Service>(core: &Core<S>, own: &Rc<Signal>) {
-    let slices = &core.slices;
-    slices.line.borrow_mut().push_back(Rc::clone(own));
+/// Waits until the caller may step one request. The caller does not cancel the wait.
+pub(crate) async fn wait<S: Service>(core: &Core<S>) {
+    let (slices, own) = (&core.slices, Rc::<Signal>::default());
+    slices.line.borrow_mut().push_back(Rc::clone(&own));
     if slices.line.borrow().len() > 1 {
         own.wait().await;
     }
 
     if slices.spent_ns.get() >= SLICE_NS {
-        serve_inputs(core).await;
+        let parking = slices.parking.take();
+        let mut parking = parking.expect("only the first of the line parks");
+        serve_inputs(core, &mut parking).await;
+        slices.parking.set(Some(parking));
         slices.spent_ns.set(0);
     }
 
@@ -78,9 +81,7 @@ pub(crate) async fn wait<S: Service>(core: &Core<S>, own: &Rc<Signal>) {
     }
 }
 
-async fn serve_inputs<S: Service>(core: &Core<S>) {
-    let parking = core.slices.parking.take();
-    let mut parking = parking.expect("only the first of the line parks");
+async fn serve_inputs<S: Service>(core: &Core<S>, parking: &mut Parking) {
     let active_ns = core.last_activity_ns.get();
 
     parking.park().await;
@@ -90,12 +91,12 @@ async fn serve_inputs<S: Service>(core: &Core<S>) {
     if core.last_activity_ns.get() != active_ns {
         parking.park().await;
     }
-    core.slices.parking.set(Some(parking));
 }
 
-/// The task that steps background jobs in turn.
+/// The task that steps background jobs in turn. In the line, many clients would starve it.
 pub(crate) async fn run_jobs<S: Service>(core: Rc<Core<S>>) {
-    let (slices, own) = (&core.slices, Rc::default());
+    let slices = &core.slices;
+    let mut parking = Parking::new().expect("an eventfd can be made");
     loop {
         let next = slices.jobs.borrow_mut().pop_front();
         let Some(message) = next else {
@@ -103,14 +104,12 @@ pub(crate) async fn run_jobs<S: Service>(core: Rc<Core<S>>) {
             continue;
         };
 
-        // A job chooses the size of its steps, so each one begins a slice.
-        slices.spent_ns.set(SLICE_NS);
-        wait(&core, &own).await;
+        // A job chooses the size of its steps, so each one is a slice.
+        serve_inputs(&core, &mut parking).await;
         if core.stopped.get() {
             return;
         }
 
         core.step(|service, now, out| service.on_message(now, core.id, message, out));
-        slices.charge(core.last_activity_ns.get());
     }
 }

@@ -63,11 +63,12 @@ struct LongResponse {
     prepaid_bytes: usize,
 }
 
-/// The long responses of a core, which take turns. Their parties' accounts limit their memory.
+/// The long responses of a core. Their parties' accounts limit their memory.
 #[derive(Default)]
 pub struct LongResponses {
-    /// While it has any, one [`Message::LongResponse`] is under way.
+    /// Oldest first. While it has any, one [`Message::LongResponse`] is under way.
     line: VecDeque<LongResponse>,
+    serves_oldest: bool,
 }
 
 impl LongResponses {
@@ -102,14 +103,18 @@ impl LongResponses {
 
     /// [`Message::LongResponse`] has arrived.
     pub fn step(&mut self, core: &mut Core, out: &mut Outbox<Message>) {
-        let has_client = |it: &LongResponse| core.connections.get(it.request.connection).is_some();
-        if let Some(mut response) = self.line.pop_front().filter(has_client) {
+        // Nobody pays for the response of a connection that has closed.
+        self.line
+            .retain(|it| core.connections.get(it.request.connection).is_some());
+
+        let at = self.choose();
+        if let Some(mut response) = self.line.remove(at) {
             let request = response.request;
             let result = response.encode_slice(core).and_then(|()| {
                 if response.rest.is_empty() {
                     return response.send(core, out);
                 }
-                self.line.push_back(response);
+                self.line.insert(at, response);
                 Ok(())
             });
             if result.is_err() {
@@ -120,6 +125,17 @@ impl LongResponses {
         if !self.line.is_empty() {
             out.continue_later(core.id, Message::LongResponse);
         }
+    }
+
+    /// Alternates between the oldest response and the shortest: each one ends, and a short one ends soon.
+    fn choose(&mut self) -> usize {
+        self.serves_oldest = !self.serves_oldest;
+        if self.serves_oldest {
+            return 0;
+        }
+        (0..self.line.len())
+            .min_by_key(|at| self.line[*at].prepaid_bytes)
+            .unwrap_or(0)
     }
 }
 

@@ -196,3 +196,18 @@ fn a_topic_that_is_deleted_between_two_slices_is_not_listed() {
             .eq(&names[..TOPICS - 1])
     );
 }
+
+#[test]
+fn neither_longer_responses_nor_those_of_closed_connections_hold_up_a_shorter_one() {
+    let (mut node, names) = node_with_topics();
+    let (api, two_slices) = (ApiKey::DescribeConfigs, configs_of(&names[..16], &[], 1));
+    for _ in 0..20 {
+        let (stays, leaves) = (node.connect(0), node.connect(0));
+        node.request(0, stays, api, 1, &configs_of(&names, &[], 1));
+        node.request(0, leaves, api, 1, &two_slices);
+        node.disconnect(0, leaves);
+    }
+
+    let (_, turns) = call(&mut node, api, 1, &two_slices);
+    assert!(turns <= 5, "{turns} turns");
+}
