@@ -18,6 +18,7 @@ LOOKUP, FORGET, GETATTR, SETATTR = 1, 2, 3, 4
 OPEN, READ, WRITE, STATFS, RELEASE, FSYNC, FLUSH, INIT = 14, 15, 16, 17, 18, 20, 25, 26
 OPENDIR, READDIR, RELEASEDIR, INTERRUPT, DESTROY, BATCH_FORGET = 27, 28, 29, 36, 38, 42
 BIG_WRITES, MAX_PAGES, DIRECT_IO = 1 << 5, 1 << 22, 1
+ASYNC_DIRECT_IO, PARALLEL_WRITES = 1 << 15, 1 << 6
 HEAD = struct.Struct("<IIQQIIII")
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -26,8 +27,9 @@ _libc = ctypes.CDLL(None, use_errno=True)
 class FuseFile:
     """Mounted while it exists; `serve` answers."""
 
-    def __init__(self, drive, mount_point):
-        self.drive, self.mount_point = drive, mount_point
+    def __init__(self, drive, mount_point, is_parallel=False):
+        """With `is_parallel`, the kernel sends further writes while some are under way."""
+        self.drive, self.mount_point, self.is_parallel = drive, mount_point, is_parallel
         self.device = os.open("/dev/fuse", os.O_RDWR | os.O_NONBLOCK)
         options = f"fd={self.device},rootmode=40000,user_id=0,group_id=0,allow_other"
         failed = _libc.mount(b"power-cut", str(mount_point).encode(), b"fuse", 0, options.encode())
@@ -72,7 +74,7 @@ class FuseFile:
     def _other(self, opcode, unique, node, request):
         if opcode == INIT:
             _, _, ahead, flags = struct.unpack_from("<IIII", request, HEAD.size)
-            flags &= BIG_WRITES | MAX_PAGES
+            flags &= BIG_WRITES | MAX_PAGES | ASYNC_DIRECT_IO * self.is_parallel
             pages = WRITE_BYTES_MAX // 4096
             self._answer(unique, struct.pack(
                 "<IIIIHHIIHHI28x", 7, 31, ahead, flags, 64, 48, WRITE_BYTES_MAX, 1, pages, 0, 0,
@@ -85,7 +87,8 @@ class FuseFile:
         elif opcode in (GETATTR, SETATTR):
             self._answer(unique, struct.pack("<QII", 3600, 0, 0) + self._attributes(node))
         elif opcode in (OPEN, OPENDIR):
-            self._answer(unique, struct.pack("<QII", 1, DIRECT_IO, 0))
+            flags = DIRECT_IO | PARALLEL_WRITES * self.is_parallel
+            self._answer(unique, struct.pack("<QII", 1, flags, 0))
         elif opcode == STATFS:
             self._answer(unique, struct.pack("<QQQQQIIII24x", 0, 0, 0, 1, 0, 4096, 255, 4096, 0))
         elif opcode in (RELEASE, RELEASEDIR, FLUSH, READDIR, DESTROY):

@@ -1,0 +1,25 @@
+"""A node with many topics, and what monitoring tools ask of it."""
+
+from kit import messages
+from kit.connection import Connection
+
+PARTITIONS, TOPICS_PER_REQUEST = 10, 500
+TOPIC_RESOURCE = 2
+
+
+def create(connection: Connection, count: int) -> list[str]:
+    names = [f"topic-{it:04}" for it in range(count)]
+    topics = [{"name": it, "num_partitions": PARTITIONS, "replication_factor": -1} for it in names]
+    for at in range(0, count, TOPICS_PER_REQUEST):
+        some = topics[at:at + TOPICS_PER_REQUEST]
+        assert not messages.errors(messages.call(connection, "CreateTopics", 4, topics=some))
+    return names
+
+
+def resources(names: list[str], **fields: object) -> list[messages.Message]:
+    return [{"resource_type": TOPIC_RESOURCE, "resource_name": it, **fields} for it in names]
+
+
+def send(connection: Connection, api: str, version: int, /, **request: object) -> None:
+    schema = messages.SCHEMAS[api]
+    connection.send(schema.key, version, schema.body(version, request))

@@ -1,0 +1,132 @@
+"""A real filesystem on a drive in slow motion, which has power-loss protection.
+
+A latency divided by the drive's delay is the number of device operations in a row, the *steps*.
+"""
+
+import contextlib
+import ctypes
+import fcntl
+import heapq
+import itertools
+import multiprocessing
+import os
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from kit import addresses
+from kit.machine import run
+from kit.waiting import until
+from power_cuts import disks
+from power_cuts.fuse_file import FuseFile
+
+DRIVE_BYTES = 16 << 30
+MAKE = {"ext4": "mkfs.ext4 -q -J size=64 -E lazy_journal_init=1", "xfs": "mkfs.xfs -q"}
+# As `highwater tune` recommends. Zeroing inode tables would add writes of its own.
+OPTIONS = {"ext4": "noatime,lazytime,noinit_itable", "xfs": "noatime,lazytime"}
+LOOP_ADD, LOOP_REMOVE = 0x4C80, 0x4C81
+
+
+class Controls(ctypes.Structure):
+    """Shared with the drive's process. With a rate, writes pass through one queue."""
+
+    _fields_ = (
+        ("delay_s", ctypes.c_double),
+        ("bytes_per_s", ctypes.c_double),
+        # The most that any write has found in the queue.
+        ("bytes_ahead_max", ctypes.c_double),
+    )
+
+
+class SlowDrive:
+    """The drive of a `FuseFile`. Reads take no time."""
+
+    def __init__(self, image: int, controls: Controls) -> None:
+        self.image, self.controls, self.bytes = image, controls, DRIVE_BYTES
+        self.free_at, self.numbers = 0.0, itertools.count()
+        self.due: list[tuple[float, int, Callable[[], None]]] = []
+
+    def read(self, offset: int, size: int) -> bytes:
+        return os.pread(self.image, size, offset)
+
+    def write(self, offset: int, data: bytes, _fua: bool, done: Callable[[], None]) -> None:
+        controls, at = self.controls, time.monotonic()
+        os.pwrite(self.image, data, offset)
+
+        if rate := controls.bytes_per_s:
+            controls.bytes_ahead_max = max(controls.bytes_ahead_max, (self.free_at - at) * rate)
+            at = self.free_at = max(self.free_at, at) + len(data) / rate
+        heapq.heappush(self.due, (at + controls.delay_s, next(self.numbers), done))
+
+    def flush(self, done: Callable[[], None]) -> None:
+        done()
+
+    def finish_due(self) -> float | None:
+        """Returns the seconds until the next write ends."""
+        while self.due and self.due[0][0] <= time.monotonic():
+            heapq.heappop(self.due)[-1]()
+        return max(0, self.due[0][0] - time.monotonic()) if self.due else None
+
+
+def wake_on_time() -> None:
+    """For a thread that mostly sleeps. Some containers forbid it."""
+    with contextlib.suppress(PermissionError):
+        os.sched_setscheduler(0, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
+
+
+def _serve(file: FuseFile) -> None:
+    wake_on_time()
+    parent = multiprocessing.parent_process()
+    assert parent
+    file.serve(parent.sentinel)
+
+
+def _remove_loop_device(control: int, number: int) -> bool:
+    """udev may keep it open for a moment."""
+    with contextlib.suppress(OSError):
+        fcntl.ioctl(control, LOOP_REMOVE, number)
+        return True
+    return False
+
+
+def _attach(stack: contextlib.ExitStack, file: Path) -> str:
+    """Makes a new loop device, because an existing one would keep the settings afterwards."""
+    number = addresses.number("loop", range(1000, 30_000))
+    control = os.open("/dev/loop-control", os.O_RDWR)
+    stack.callback(os.close, control)
+    fcntl.ioctl(control, LOOP_ADD, number)
+    stack.callback(until, lambda: _remove_loop_device(control, number), "the device is removed")
+
+    device, queue = f"/dev/loop{number}", Path(f"/sys/block/loop{number}/queue")
+    run("losetup", "--direct-io=on", device, file)
+    stack.callback(run, "losetup", "--detach", device)
+    (queue / "write_cache").write_text("write through")
+    (queue / "scheduler").write_text("none")
+    return device
+
+
+@contextlib.contextmanager
+def slow_volume(directory: Path, filesystem: str) -> Iterator[tuple[Path, Controls]]:
+    """Yields the mount point. The drive is fast until its controls say otherwise."""
+    processes = multiprocessing.get_context("fork")
+    controls = processes.RawValue(Controls)
+    drive, volume = directory / "drive", directory / "volume"
+    drive.mkdir()
+    volume.mkdir()
+
+    with contextlib.ExitStack() as stack:
+        image = os.memfd_create("drive")
+        stack.callback(os.close, image)
+        os.ftruncate(image, DRIVE_BYTES)
+        run(*MAKE[filesystem].split(), f"/proc/{os.getpid()}/fd/{image}")
+
+        file = FuseFile(SlowDrive(image, controls), drive, is_parallel=True)
+        server = processes.Process(target=_serve, args=(file,), daemon=True)
+        server.start()
+        os.close(file.device)
+        stack.callback(server.kill)
+        stack.callback(disks.unmount, drive)
+
+        run("mount", "-o", OPTIONS[filesystem], _attach(stack, drive / "disk"), volume)
+        stack.callback(disks.unmount, volume)
+        yield volume, controls

@@ -1,0 +1,92 @@
+"""The most CPU time that a shard uses between two entries into its ring."""
+
+import contextlib
+import ctypes
+import mmap
+import os
+from pathlib import Path
+
+import pytest
+
+from kit import commands, machine, operations
+from kit.checks import running
+from suite import needs
+from tail import many_topics
+
+pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.needs(needs.CC, needs.RING)]
+
+TURN_MS_MAX, ATTEMPTS = 2, 5
+
+
+@pytest.fixture
+def node(args, directory):
+    """A broker, and a function that returns the longest turn of an action in milliseconds."""
+    if "not optimised" in commands.output(args.binary, "--version"):
+        pytest.skip("it needs an optimised build")
+    library, source = directory / "turn.so", Path(__file__).with_name("longest_turn.c")
+    machine.run("cc", "-O2", "-shared", "-fPIC", source, "-o", library)
+
+    shared = os.memfd_create("turn")
+    os.ftruncate(shared, 8)
+    longest_ns = ctypes.c_int64.from_buffer(mmap.mmap(shared, 8))
+    environment = {"LD_PRELOAD": str(library), "LONGEST_TURN": f"/proc/{os.getpid()}/fd/{shared}"}
+
+    def longest_ms(action):
+        """Interrupts and other guests only add time, so the best attempt counts."""
+        found = []
+        for attempt in range(ATTEMPTS):
+            longest_ns.value = 0
+            action(attempt)
+            # The action's last turn has ended when the shard has served another connection.
+            with broker.connect() as connection:
+                many_topics.send(connection, "ApiVersions", 0)
+                connection.receive()
+            found.append(longest_ns.value / 1e6)
+        print(f"the longest turns took {found} ms")
+        return min(found)
+
+    with running(args, cores=1, environment=environment) as broker:
+        yield broker, longest_ms
+    os.close(shared)
+
+
+@pytest.mark.parametrize(
+    ("api", "clients"), [("Metadata", 1), ("Metadata", 20), ("DescribeConfigs", 1)]
+)
+def test_describing_all_topics_makes_no_long_turn(node, api, clients):
+    broker, longest_ms = node
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(broker.connect()) for _ in range(clients)]
+        resources = many_topics.resources(many_topics.create(connections[0], 2000))
+
+        def describe(_):
+            for connection in connections:
+                many_topics.send(connection, api, 4, resources=resources, topics=None)
+            for connection in connections:
+                connection.receive()
+
+        assert 0 < longest_ms(describe) <= TURN_MS_MAX
+
+
+def test_metrics_of_many_topics_make_no_long_turn(node):
+    broker, longest_ms = node
+    with broker.connect() as connection:
+        many_topics.create(connection, 2000)
+    assert 0 < longest_ms(lambda _: operations.get(broker, "/metrics")) <= TURN_MS_MAX
+
+
+def test_compaction_makes_no_long_turn(args, node):
+    broker, longest_ms = node
+    lines = "".join(f"key-{it % 100_000}:{it:080}\n" for it in range(300_000))
+
+    def highwater(words, **options):
+        commands.output(args.binary, *words.split(), address=broker.address, **options)
+
+    def compact(attempt):
+        highwater(f"config set table-{attempt} cleanup.policy=compact")
+        highwater(f"topic compact table-{attempt}")
+
+    for attempt in range(ATTEMPTS):
+        highwater(f"topic create table-{attempt} -p 1 --config segment.bytes={4 << 20}")
+        highwater(f"produce table-{attempt} -K :", stdin=lines)
+    assert 0 < longest_ms(compact) <= TURN_MS_MAX
