@@ -116,13 +116,7 @@ fn carry_out<S: Service>(
         Command::LoggedIn(id, principal) => with_connection(core, id, |connection| {
             admission::log_in(core, connection, principal);
         }),
-        Command::Offload(work) => {
-            let core = Rc::clone(core);
-            monoio::spawn(async move {
-                let message = core.offload.run(ConnectionClass::Client, work.0).await;
-                core.step(|service, now, out| service.on_message(now, core.id, message, out));
-            });
-        }
+        Command::Offload(work) => offload(Rc::clone(core), work.0),
         Command::Hold(file) => core.files.borrow_mut().hold_for_send(file),
         Command::Release(file) => core.files.borrow_mut().release(file),
         Command::HandOver(id, to, message) => with_connection(core, id, |connection| {
@@ -157,6 +151,13 @@ fn carry_out<S: Service>(
         Command::StartAgain => crate::runtime::start_again(),
         Command::Stop => core.stopped.set(true),
     }
+}
+
+fn offload<S: Service>(core: Rc<Core<S>>, work: Box<dyn FnOnce() -> S::Message + Send>) {
+    monoio::spawn(async move {
+        let message = core.offload.run(ConnectionClass::Client, work).await;
+        core.step(|service, now, out| service.on_message(now, core.id, message, out));
+    });
 }
 
 /// Works on a connection, unless it has ended since the service last heard of it: `on_closed` has
