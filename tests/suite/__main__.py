@@ -27,6 +27,7 @@ TEST_POWER_LOSSES, TEST_SEEDS. A file of tests names its other variables at its 
 import os
 import sys
 
+from kit.binary import ROOT
 from kit.environments import TESTS
 
 
@@ -34,7 +35,10 @@ def main() -> None:
     if {"-h", "--help"} & set(sys.argv):
         print(__doc__, end="")
         return
-    os.execv(TESTS.install(), [TESTS.python, "-m", "suite.preparation", *sys.argv[1:]])
+
+    # pytest would look for its file above the value of --binary, which it takes for a test's path.
+    words = [f"--config-file={ROOT / 'pytest.ini'}", *sys.argv[1:]]
+    os.execv(TESTS.install(), [TESTS.python, "-m", "suite.preparation", *words])
 
 
 if __name__ == "__main__":

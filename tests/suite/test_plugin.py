@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from kit import addresses
+from kit import addresses, commands
 from kit.binary import ROOT
 
 pytestmark = pytest.mark.middle
@@ -123,3 +123,11 @@ def test_no_other_process_gets_a_leased_number():
                            text=True, timeout=60, check=False)
     assert other.stdout == f"{1 - ours}\n"
     assert "is leased" in other.stderr
+
+
+def test_the_binary_may_be_outside_the_checkout(directory):
+    for name in ("highwater", "pytest.ini"):
+        (directory / name).touch()
+    words = ["--binary", directory / "highwater", "--only", "refusals", "--list"]
+    listed = commands.output(ROOT / "scripts/test", *words, limit_s=600)
+    assert "tests/node/test_refusals.py::" in listed
