@@ -16,8 +16,8 @@ def create(connection: Connection, count: int) -> list[str]:
     return names
 
 
-def resources(names: list[str], **fields: object) -> list[messages.Message]:
-    return [{"resource_type": TOPIC_RESOURCE, "resource_name": it, **fields} for it in names]
+def resources(names: list[str]) -> list[messages.Message]:
+    return [{"resource_type": TOPIC_RESOURCE, "resource_name": it} for it in names]
 
 
 def send(connection: Connection, api: str, version: int, /, **request: object) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kit import commands, machine, operations
+from kit import commands, kafka, machine, operations
 from kit.checks import running
 from suite import needs
 from tail import many_topics
@@ -39,8 +39,7 @@ def node(args, directory):
             action(attempt)
             # The action's last turn has ended when the shard has served another connection.
             with broker.connect() as connection:
-                many_topics.send(connection, "ApiVersions", 0)
-                connection.receive()
+                kafka.api_versions(connection)
             found.append(longest_ns.value / 1e6)
         print(f"the longest turns took {found} ms")
         return min(found)
