@@ -1,9 +1,6 @@
-"""What the kernel sees: appends are direct I/O through io_uring, cold fetches are sendfile, and a
-partition's files are touched by the core that owns it only. And what is made by system calls is
+"""What the kernel sees: appends are direct I/O on file threads, cold fetches are sendfile, and a
+partition's files are touched for the core that owns it only. And what is made by system calls is
 synced by some, from the broker's start to its stop (`sync_calls.py`).
-
-strace shows every system call but not what goes through the ring. So appends are shown by what is
-left: segments are opened with O_DIRECT, no write call names them, and yet the records are there.
 """
 
 import collections
@@ -63,6 +60,7 @@ def traced(broker, calls):
         yield
         strace.terminate()
         strace.wait()
+        names |= thread_names(pid)
         for path in Path(output).iterdir():
             tid = int(path.suffix[1:])
             for line in path.read_text(encoding="utf-8").splitlines():
@@ -111,9 +109,12 @@ def owners(calls, what):
 
 def check_appends(calls):
     opened = [call for call in calls if call.name in ("open", "openat")]
+    by_shards = [call for call in opened if call.core.startswith("core-")]
+    assert not by_shards, f"opened by a shard: {by_shards[:3]}"
     opened = [call for call in opened if call.partition is not None]
     direct = [call for call in opened if "O_DIRECT" in call.rest and call.result >= 0]
-    cores = owners([call for call in direct if call.core != HELPER], "opened for direct I/O")
+    threads = owners([call for call in direct if call.core != HELPER], "opened for direct I/O")
+    cores = {partition: name.replace("file-io", "core") for partition, name in threads.items()}
     for_writing = [call for call in opened if "O_RDWR" in call.rest or "O_WRONLY" in call.rest]
     buffered = [call for call in for_writing if "O_DIRECT" not in call.rest]
     # A helper thread cuts sealed segments and makes new ones, each written once, at its front; a
@@ -122,8 +123,7 @@ def check_appends(calls):
     assert not stray, f"opened for buffered writing: {stray[:3]}"
     written = [call for call in calls if call.name in WRITES and call.partition is not None]
     created = [call for call in written if call.core == HELPER and call.rest.endswith(", 0")]
-    stray = [call for call in written if call not in created]
-    assert not stray, f"written by a call: {stray[:3]}"
+    assert owners([call for call in written if call not in created], "written") == threads
     files = collections.Counter(call.rest.split(",")[0] for call in created)
     assert not files or max(files.values()) == 1, f"written by {HELPER} more than once: {files}"
     rings = {call.core for call in calls if call.name == "io_uring_enter"}

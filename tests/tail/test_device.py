@@ -1,7 +1,9 @@
-"""Small records and bulk, on a drive in slow motion."""
+"""Small records beside bulk, on a drive in slow motion."""
 
 import time
-from statistics import median
+from collections import Counter
+from pathlib import Path
+from statistics import median, quantiles
 
 import pytest
 
@@ -67,6 +69,34 @@ def test_a_small_record_takes_one_step(node):
     with live(broker) as latencies:
         wait_for(latencies, 40)
     assert 1 <= median(latencies) / STEP_S < 1.4
+
+
+def test_a_shard_does_not_sleep_in_the_filesystem(node):
+    broker, drive = node
+    threads = Path(f"/proc/{broker.process.pid}/task").iterdir()
+    shard = next(it for it in threads if (it / "comm").read_text() == "core-0\n")
+    samples, blocked_in = 2000, Counter()
+
+    drive.delay_s = STEP_S
+    with producing(broker, "bulk", 124_000, 2, 0.005), live(broker) as latencies:
+        for _ in range(samples):
+            time.sleep(0.005)
+            if "disk sleep" in (shard / "status").read_text():
+                blocked_in[(shard / "wchan").read_text()] += 1
+
+    assert blocked_in.total() / samples <= 0.01, blocked_in
+    assert quantiles(latencies, n=10)[-1] / STEP_S < 1.4
+
+
+def test_at_most_a_megabyte_of_bulk_is_ahead_of_a_small_record(node):
+    broker, drive = node
+    with live(broker) as latencies:
+        wait_for(latencies, 10)
+        share = bulk_share(broker, drive)
+
+    print(f"{drive.bytes_ahead_max:,.0f} bytes ahead, and bulk has {share:.2f} of the drive")
+    assert 0 < drive.bytes_ahead_max <= 1e6
+    assert share >= 0.7
 
 
 def test_bulk_alone_gets_the_whole_drive(node):

@@ -69,8 +69,7 @@ pub enum DiskOperation {
         start: usize,
         len: usize,
         durable: bool,
-        /// Nobody waits for it: it goes behind everything else.
-        aside: bool,
+        class: WriteClass,
     },
     /// Cuts the attached file at `size_bytes`, durably. It consists of whole blocks afterwards: what was
     /// in the last one behind the cut is zeros. Only for bytes that no reader was ever given.
@@ -92,6 +91,19 @@ pub enum DiskOperation {
     Rename { from: String, to: String },
     /// Deletes a file or a directory tree, durably. Absent is success.
     Remove { path: String },
+}
+
+/// How the host schedules a write. The class has no effect on durability.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteClass {
+    /// Small appends wait for it. It stays within written blocks, so the filesystem does not block it.
+    Urgent,
+    /// It is small and stays within written blocks.
+    Overwrite,
+    /// It may be large, and may reach new blocks. It makes way for urgent writes.
+    Bulk,
+    /// Nobody waits for it: it goes behind everything else.
+    Aside,
 }
 
 /// The end of one request. `result` counts bytes for `Write` and `Read`, zero otherwise.

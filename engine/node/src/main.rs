@@ -209,7 +209,11 @@ fn run_serve(args: &ServeArgs) -> Result<(), String> {
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
-    let ready = |_, line: Option<&str>| line.into_iter().for_each(logging::print);
+    let data_dir = config.data_dir.clone();
+    let ready = |_, line: Option<&str>| {
+        tune::warn_without_lazytime(&data_dir);
+        line.into_iter().for_each(logging::print);
+    };
     match serve::serve(config, pulse, ready).map_err(|error| error.to_string())? {
         Ending::ForGood => Ok(()),
         Ending::ToStartAgain => {

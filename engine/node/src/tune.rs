@@ -212,6 +212,21 @@ fn huge_pages(root: &Path) -> Commands {
     )
 }
 
+/// Without `lazytime` a write updates its file's time, and a shard waits for the filesystem's journal.
+pub fn warn_without_lazytime(data_dir: &Path) {
+    let Some(mount) = highwater_reactor::mount_of(data_dir) else {
+        return;
+    };
+    let is_affected = matches!(&*mount.filesystem, "ext4" | "xfs");
+    if is_affected && !mount.options.iter().any(|it| it == "lazytime") {
+        tracing::warn!(
+            mount = %mount.point.display(),
+            "the data directory is mounted without lazytime, which raises the tail latency; \
+             `highwater tune` prints the command that adds it"
+        );
+    }
+}
+
 fn mount_options(mount: Option<&Mount>) -> Commands {
     let mount = mount.filter(|it| matches!(&*it.filesystem, "ext4" | "xfs"));
     let mount = mount.ok_or("the data directory is not on ext4 or XFS")?;

@@ -60,7 +60,7 @@ metrics! {
     /// CPU time. `idle = "spin"` counts as busy.
     Counter "highwater_process_cpu_seconds_total" node(|it| it.process.cpu_seconds)
         "Processor time of all threads."
-    /// One per core, and helpers; epoll adds threads for disk I/O.
+    /// One per core, and helpers, of which up to 64 per core do disk I/O.
     Gauge "highwater_process_threads" node(|it| it.process.threads) "Threads of the process."
     /// Unix time of the start.
     Gauge "highwater_process_start_time_seconds" node(|it| it.node.started_ms as f64 / 1e3)

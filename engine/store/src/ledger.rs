@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use highwater_base::disk::{
-    BootDisk, DiskCompletion, DiskError, DiskOperation, DiskRequest, DiskToken, FileId,
+    BootDisk, DiskCompletion, DiskError, DiskOperation, DiskRequest, DiskToken, FileId, WriteClass,
 };
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::{AlignedBuffer, CoreId, Epoch};
@@ -420,7 +420,7 @@ impl MarksLedger {
                 len,
                 // Flushes behind a snapshot are worth nothing without it.
                 durable: (durable || (switches && !mutant("S19"))) && copy == 0,
-                aside: false,
+                class: WriteClass::Overwrite,
             };
             disk.push(DiskRequest {
                 token: token_of(flush),

@@ -19,7 +19,7 @@ mod place;
 
 use std::rc::Rc;
 
-use highwater_base::disk::{DiskError, DiskOperation, FileId};
+use highwater_base::disk::{DiskError, DiskOperation, FileId, WriteClass};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::transaction::Marker;
 use highwater_base::{AlignedBuffer, BatchHeader, Now, Offset, Timestamp};
@@ -356,7 +356,7 @@ impl Store {
             start: 0,
             len: repair.blocks.zero_block_rest(),
             durable: true,
-            aside: false,
+            class: WriteClass::Bulk,
         };
         self.request(TokenKind::Repair, repair.log, write);
         Ok(Step::GoesOn)

@@ -8,7 +8,7 @@
 use std::rc::Rc;
 
 use highwater_base::Now;
-use highwater_base::disk::{DiskCompletion, DiskError, DiskOperation, DiskToken};
+use highwater_base::disk::{DiskCompletion, DiskError, DiskOperation, DiskToken, WriteClass};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
 
@@ -183,7 +183,7 @@ impl Store {
             start,
             len,
             durable,
-            aside: false,
+            class: WriteClass::Bulk,
         };
         self.outbox.request(write_token(log, group), write);
         self.prepare_ahead(now, log);

@@ -130,7 +130,7 @@ pub struct ReactorConfig {
     pub cold_read_ahead_bytes: usize,
     /// The least share of the time that background requests get beside writes, in percent.
     pub cold_read_share_percent: usize,
-    /// Disk operations under way at once on one core.
+    /// Bulk writes under way at once on one core. Small reads and overwrites get half as many again.
     pub disk_operations_max: usize,
     pub security: TransportSecurity,
     /// Where core 0 shows its watchdog that it runs, if there is one. Its service has to have a deadline

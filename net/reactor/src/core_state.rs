@@ -30,6 +30,7 @@ use crate::file_turns::FileTurns;
 use crate::listener::Bound;
 use crate::mailbox::Envelope;
 use crate::offload::{Offload, Pools};
+use crate::opening::Opener;
 use crate::rings::Post;
 use crate::send_budget::SendBudget;
 use crate::signal::Signal;
@@ -56,6 +57,7 @@ pub(crate) struct Core<S: Service> {
     pub datagrams: Option<UdpSocket>,
     pub post: RefCell<Post<Envelope<S::Message>>>,
     pub files: RefCell<FileTable>,
+    pub opener: Opener,
     pub file_turns: FileTurns,
     pub slices: Slices<S::Message>,
     pub stalls: Stalls,
@@ -89,11 +91,7 @@ impl<S: Service> Core<S> {
         (open, schedule): (OpenConnections, Arc<Schedule>),
         datagrams: Option<UdpSocket>,
     ) -> Core<S> {
-        let files = FileTable::new(
-            config.data_dir.clone(),
-            config.direct_io,
-            config.open_files_max,
-        );
+        let files = FileTable::new(config.data_dir.clone(), config.open_files_max);
         let classes = Classes::new(&config, open);
         let file_turns = FileTurns::new(config.cold_reads_in_flight_max);
         let accounts = Accounts::new(service.accounts());
@@ -114,6 +112,7 @@ impl<S: Service> Core<S> {
             datagrams,
             post: RefCell::new(post),
             files: RefCell::new(files),
+            opener: Opener::default(),
             file_turns,
             slices: Slices::new(),
             stalls: Stalls::default(),

@@ -1,11 +1,13 @@
 //! One core's use of the data device: the writes that somebody waits for, and the background requests that
 //! make way for them. Cold reads, catch-up, compaction and the scrubber of all cores share one
-//! [`Schedule`].
+//! [`Schedule`]. Bulk writes in turn make way for urgent ones, at the [`BulkGate`].
 
+mod gate;
 mod latency;
 mod schedule;
 #[cfg(test)]
 mod tests;
+mod window;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -13,6 +15,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use gate::BulkGate;
 use latency::Latencies;
 pub(crate) use schedule::Schedule;
 
@@ -61,6 +64,10 @@ impl Device {
             line: RefCell::default(),
             changed: Signal::default(),
         }
+    }
+
+    pub fn gate(&self) -> &BulkGate {
+        &self.schedule.gate
     }
 
     /// Returns the time for [`Device::end_write`].

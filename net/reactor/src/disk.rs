@@ -1,6 +1,7 @@
-//! Disk requests in the ring: writes, reads and zeroing by direct I/O.
+//! Disk requests: writes, reads and zeroing by direct I/O.
 //!
 //! A fixed set of worker tasks takes requests from a queue, so that no task is made per write.
+//! Bulk writes have their own workers, so that they never hold up an urgent one.
 //! Zeroing has a worker of its own, one chunk at a time, so that it never starves appends, and so
 //! have requests that nobody waits for: one slice at a time. Those and large reads wait for the
 //! schedule of the [`crate::device`].
@@ -8,25 +9,28 @@
 use highwater_base::mutants::mutant;
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
 use highwater_base::AlignedBuffer;
-use highwater_base::disk::{DiskCompletion, DiskOperation, DiskRequest, DiskToken, FileId};
+use highwater_base::disk::{
+    DiskCompletion, DiskOperation, DiskRequest, DiskToken, FileId, WriteClass,
+};
 use highwater_port::Service;
 use monoio::buf::{IoBuf, IoBufMut};
 use monoio::fs::File;
 
 use crate::blocking::{Task, disk_error};
+use crate::bulk_write::{BulkWrite, SMALL_BYTES_MAX};
 use crate::core_state::Core;
-use crate::file_io;
+use crate::file_table::Usage;
 use crate::signal::Signal;
 use crate::stable_write::{Piece, PrivateCopy};
+use crate::{file_io, opening};
 
 /// Bytes zeroed by one write.
 const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
@@ -36,13 +40,19 @@ const HOT_READ_BYTES_MAX: usize = 64 * 1024;
 const ASIDE_SLICE_BYTES: usize = 64 * 1024;
 /// Large reads under way at once on a core.
 const BULK_READS_MAX: usize = 16;
+/// Each bulk write takes a thread, so the cores divide this many workers for each size among them.
+const NODE_WRITERS: usize = 512;
+const CORE_WRITERS_MIN: usize = 8;
 
 /// Requests that wait for a worker.
 #[derive(Debug, Default)]
 pub(crate) struct DiskQueues {
     hot: Queue,
     zero: Queue,
-    bulk: Queue,
+    bulk_reads: Queue,
+    /// Bulk writes that may wait for the window, and those that do not.
+    large_writes: Queue,
+    small_writes: Queue,
     aside: Queue,
 }
 
@@ -130,11 +140,11 @@ pub(crate) fn dispatch<S: Service>(core: &Rc<Core<S>>, requests: &mut Vec<DiskRe
             DiskOperation::Rename { from, to } => {
                 let files = core.files.borrow();
                 let (from, to) = (files.full_path(&from), files.full_path(&to));
-                core.blocking.submit(token, Task::Rename { from, to });
+                core.opener.tidy(token, Task::Rename { from, to });
             }
             DiskOperation::Remove { path } => {
                 let path = core.files.borrow().full_path(&path);
-                core.blocking.submit(token, Task::Remove { path });
+                core.opener.tidy(token, Task::Remove { path });
             }
         }
     }
@@ -142,10 +152,30 @@ pub(crate) fn dispatch<S: Service>(core: &Rc<Core<S>>, requests: &mut Vec<DiskRe
 
 fn queue_transfer<S: Service>(core: &Core<S>, request: DiskRequest) {
     match request.operation {
-        DiskOperation::Write { aside: true, .. } | DiskOperation::Read { aside: true, .. } => {
-            core.disk.aside.push(request)
+        DiskOperation::Write {
+            class: WriteClass::Aside,
+            ..
         }
-        DiskOperation::Read { len, .. } if len > HOT_READ_BYTES_MAX => core.disk.bulk.push(request),
+        | DiskOperation::Read { aside: true, .. } => core.disk.aside.push(request),
+        DiskOperation::Write {
+            class: WriteClass::Bulk,
+            len,
+            ..
+        } if len > SMALL_BYTES_MAX => core.disk.large_writes.push(request),
+        DiskOperation::Read { len, .. } if len > HOT_READ_BYTES_MAX => {
+            core.disk.bulk_reads.push(request)
+        }
+        DiskOperation::Write {
+            class: WriteClass::Bulk,
+            ..
+        } => core.disk.small_writes.push(request),
+        DiskOperation::Write {
+            class: WriteClass::Urgent,
+            ..
+        } => {
+            core.device.gate().note_urgent(core.last_activity_ns.get());
+            core.disk.hot.push(request);
+        }
         _ => core.disk.hot.push(request),
     }
 }
@@ -158,7 +188,11 @@ fn with_paths<S: Service>(
 ) {
     let paths = core.files.borrow().paths(file);
     match paths {
-        Some((path, former)) => core.blocking.submit(token, task(path, former)),
+        Some((path, former)) => match task(path, former) {
+            // It has to stay in order with the rename of its file.
+            task @ Task::Truncate { .. } => core.opener.tidy(token, task),
+            task => core.blocking.submit(token, task),
+        },
         None => {
             let result = Err(highwater_base::disk::DiskError::NotFound);
             core.blocking
@@ -170,10 +204,23 @@ fn with_paths<S: Service>(
 
 /// Starts the workers of a core.
 pub(crate) fn start<S: Service>(core: &Rc<Core<S>>) {
-    for _ in 0..core.config.disk_operations_max.max(1) {
-        let core = Rc::clone(core);
-        monoio::spawn(async move { work(&core).await });
-    }
+    monoio::spawn(opening::run(Rc::clone(core)));
+    let spawn = |count: usize, queue: fn(&DiskQueues) -> &Queue| {
+        for _ in 0..count.max(1) {
+            let core = Rc::clone(core);
+            monoio::spawn(async move { work(&core, queue(&core.disk)).await });
+        }
+    };
+
+    // Only bulk writes end within a block, so their workers share the memory for copies.
+    let half = core.config.disk_operations_max / 2;
+    let writers = (NODE_WRITERS / core.config.cores)
+        .max(CORE_WRITERS_MIN)
+        .min(half);
+    spawn(half, |it| &it.hot);
+    spawn(writers, |it| &it.small_writes);
+    spawn(writers, |it| &it.large_writes);
+
     let zeroing = Rc::clone(core);
     monoio::spawn(async move { zero_work(&zeroing).await });
     for _ in 0..BULK_READS_MAX {
@@ -188,7 +235,7 @@ async fn read_in_bulk<S: Service>(core: &Rc<Core<S>>) {
     let turn = Rc::new(Signal::default());
     let mut private = PrivateCopy::default();
     loop {
-        let DiskRequest { token, operation } = core.disk.bulk.next().await;
+        let DiskRequest { token, operation } = core.disk.bulk_reads.next().await;
         let (_, len) = transfer_of(&operation);
         let grant = core.device.admit(len as u64, &turn).await;
         let result = perform(core, &operation, 0..len, &mut private).await;
@@ -233,10 +280,10 @@ async fn work_aside<S: Service>(core: &Rc<Core<S>>) {
     }
 }
 
-async fn work<S: Service>(core: &Rc<Core<S>>) {
+async fn work<S: Service>(core: &Rc<Core<S>>, queue: &Queue) {
     let mut private = PrivateCopy::default();
     loop {
-        let request = core.disk.hot.next().await;
+        let request = queue.next().await;
         let (_, len) = transfer_of(&request.operation);
         let write = match request.operation {
             DiskOperation::Write { durable, .. } => {
@@ -281,9 +328,15 @@ async fn perform<S: Service>(
             ref buffer,
             start,
             durable,
+            class,
             ..
         } => {
-            let file = core.files.borrow_mut().for_io(file, durable)?;
+            let usage = if durable {
+                Usage::Durable
+            } else {
+                Usage::Plain
+            };
+            let offset = offset + part.start as u64;
             assert!(
                 start + part.end <= buffer.capacity(),
                 "a write stays within its buffer"
@@ -292,9 +345,30 @@ async fn perform<S: Service>(
                 buffer: Rc::clone(buffer),
                 start: start + part.start,
                 len: part.len(),
-                offset: offset + part.start as u64,
+                offset,
             });
-            write_pieces(&file, kept, copied).await.map(|()| part.end)
+
+            let pieces = [kept.as_ref(), copied.as_ref()];
+            match class {
+                WriteClass::Bulk => {
+                    BulkWrite::new(offset, pieces)
+                        .making_way(core, file, usage)
+                        .await?
+                }
+                // The schedule has already admitted it.
+                WriteClass::Aside => {
+                    BulkWrite::new(offset, pieces)
+                        .at_once(core, file, usage)
+                        .await?
+                }
+                WriteClass::Urgent | WriteClass::Overwrite => {
+                    let file = opening::open(core, file, usage).await?;
+                    for piece in pieces.into_iter().flatten() {
+                        write_all(&file, piece).await?;
+                    }
+                }
+            }
+            Ok(part.end)
         }
         DiskOperation::Read {
             file,
@@ -302,44 +376,11 @@ async fn perform<S: Service>(
             ref buffer,
             ..
         } => {
-            let file = core.files.borrow_mut().for_io(file, false)?;
+            let file = opening::open(core, file, Usage::Plain).await?;
             read_all(&file, buffer, part, offset).await
         }
         ref other => unreachable!("{other:?} does not go through the ring"),
     }
-}
-
-/// Writes both pieces at once and ends when both are written.
-async fn write_pieces(file: &File, first: Option<Piece>, second: Option<Piece>) -> io::Result<()> {
-    let (first, second) = match (first, second) {
-        (Some(first), Some(second)) => (first, second),
-        (Some(one), None) | (None, Some(one)) => return write_all(file, &one).await,
-        (None, None) => return Ok(()),
-    };
-    let (mut first, mut second) = (
-        pin!(write_all(file, &first)),
-        pin!(write_all(file, &second)),
-    );
-    let (mut first_end, mut second_end) = (None, None);
-    poll_fn(|context| {
-        if first_end.is_none()
-            && let Poll::Ready(end) = first.as_mut().poll(context)
-        {
-            first_end = Some(end);
-        }
-        if second_end.is_none()
-            && let Poll::Ready(end) = second.as_mut().poll(context)
-        {
-            second_end = Some(end);
-        }
-        if first_end.is_some() && second_end.is_some() {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
-        }
-    })
-    .await;
-    first_end.into_iter().chain(second_end).collect()
 }
 
 /// Writes all of a piece: what the kernel leaves of it is written by a further call.
@@ -418,7 +459,6 @@ async fn zero<S: Service>(
     offset: u64,
     len: u64,
 ) -> io::Result<usize> {
-    let file = core.files.borrow_mut().for_io(file, false)?;
     let mut done = 0;
     while done < len {
         let chunk = (len - done).min(ZERO_CHUNK_BYTES as u64) as usize;
@@ -428,11 +468,13 @@ async fn zero<S: Service>(
             len: chunk,
             offset: offset + done,
         };
-        write_all(&file, &piece).await?;
+        let write = BulkWrite::new(piece.offset, [Some(&piece), None]);
+        write.making_way(core, file, Usage::Plain).await?;
         done += chunk as u64;
     }
     // The extents just written become part of the file for good.
     if !mutant("R05") {
+        let file = opening::open(core, file, Usage::Plain).await?;
         file_io::sync_data(&file).await?;
     }
     Ok(0)

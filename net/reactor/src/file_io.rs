@@ -1,14 +1,15 @@
-//! Reads, writes and syncs of open files: in the ring, or under epoll on helper threads of the core
+//! Reads and overwrites of open files: in the ring, or under epoll on helper threads of the core
 //! ([`FileThreads`]). Both make the same system calls on the same descriptors, so durability is the same.
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
 
 use monoio::buf::{IoBuf, IoBufMut};
 use monoio::fs::File;
 
 use crate::driver::is_epoll;
-use crate::file_threads::{Call, FileThreads};
+use crate::file_threads::FileThreads;
 use crate::readiness::suspending;
 
 /// Writes some of a buffer; returns how many bytes.
@@ -16,9 +17,17 @@ pub(crate) async fn write_at(file: &File, buffer: impl IoBuf, position: u64) -> 
     if !is_epoll() {
         return file.write_at(buffer, position).await.0;
     }
-    let call = Call::Write(buffer.read_ptr(), buffer.bytes_init(), position);
-    // SAFETY: the buffer and the file outlive the call's future, which no caller leaks.
-    unsafe { FileThreads::run(file.as_raw_fd(), call) }.await
+    let (fd, at) = (file.as_raw_fd(), position as libc::off_t);
+    // SAFETY: `IoBuf` promises these bytes. They and the file outlive the future, which no caller leaks.
+    unsafe {
+        let bytes = std::slice::from_raw_parts(buffer.read_ptr(), buffer.bytes_init());
+        FileThreads::run(|| checked(libc::pwrite(fd, bytes.as_ptr().cast(), bytes.len(), at))).await
+    }
+}
+
+/// The result of a system call that this thread has just made.
+pub(crate) fn checked(result: isize) -> io::Result<usize> {
+    usize::try_from(result).map_err(|_| io::Error::last_os_error())
 }
 
 /// Reads into a buffer; returns how many bytes, and the buffer.
@@ -30,9 +39,16 @@ pub(crate) async fn read_at<B: IoBufMut>(
     if !is_epoll() {
         return file.read_at(buffer, position).await;
     }
-    let call = Call::Read(buffer.write_ptr(), buffer.bytes_total(), position);
+    let (fd, at) = (file.as_raw_fd(), position as libc::off_t);
+    let (start, len) = (
+        buffer.write_ptr().cast::<MaybeUninit<u8>>(),
+        buffer.bytes_total(),
+    );
     // SAFETY: as for a write; nobody else uses the buffer meanwhile.
-    let result = unsafe { FileThreads::run(file.as_raw_fd(), call) }.await;
+    let result = unsafe {
+        let room = std::slice::from_raw_parts_mut(start, len);
+        FileThreads::run(|| checked(libc::pread(fd, room.as_mut_ptr().cast(), len, at))).await
+    };
     if let Ok(count) = result {
         // SAFETY: the kernel has written so many bytes.
         unsafe { buffer.set_init(count) };
@@ -63,12 +79,10 @@ pub(crate) async fn read_cached_at<B: IoBufMut>(
     read_at(file, buffer, position).await
 }
 
-/// fdatasync(2).
+/// fdatasync(2), which a ring would pass to a thread too.
 pub(crate) async fn sync_data(file: &File) -> io::Result<()> {
-    if !is_epoll() {
-        return file.sync_data().await;
-    }
-    // SAFETY: the file outlives the call's future.
-    let synced = unsafe { FileThreads::run(file.as_raw_fd(), Call::SyncData) };
+    let fd = file.as_raw_fd();
+    // SAFETY: the file outlives the future, which no caller leaks.
+    let synced = unsafe { FileThreads::run(|| checked(libc::fdatasync(fd) as isize)) };
     synced.await.map(drop)
 }

@@ -8,18 +8,21 @@
 
 use highwater_base::mutants::mutant;
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
-use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use highwater_base::disk::FileId;
 use monoio::fs::File;
 
-use crate::config::DirectIo;
-use crate::probe;
+/// Which of a file's descriptors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Usage {
+    /// Reads and writes by direct I/O.
+    Plain,
+    /// Direct writes that are their own barrier.
+    Durable,
+    Send,
+}
 
 #[derive(Debug)]
 struct Entry {
@@ -43,22 +46,12 @@ impl Entry {
             .count()
     }
 
-    /// The rename may happen between two looks, so the final name is looked for twice.
-    fn open_by_name(&self, write: bool, flags: libc::c_int) -> io::Result<std::fs::File> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(write).custom_flags(flags);
-        let missing = |result: &io::Result<_>| {
-            let kind = result.as_ref().err().map(io::Error::kind);
-            kind == Some(io::ErrorKind::NotFound)
-        };
-        let mut opened = options.open(&self.path);
-        if let Some(former) = self.former.as_ref().filter(|_| missing(&opened)) {
-            opened = options.open(former);
-            if missing(&opened) {
-                opened = options.open(&self.path);
-            }
+    fn descriptor(&mut self, usage: Usage) -> &mut Option<Rc<File>> {
+        match usage {
+            Usage::Plain => &mut self.plain,
+            Usage::Durable => &mut self.durable,
+            Usage::Send => &mut self.read,
         }
-        opened
     }
 
     fn close_idle(&mut self) -> usize {
@@ -80,7 +73,6 @@ impl Entry {
 #[derive(Debug)]
 pub(crate) struct FileTable {
     root: PathBuf,
-    direct: DirectIo,
     entries: BTreeMap<FileId, Entry>,
     open: usize,
     open_max: usize,
@@ -88,10 +80,9 @@ pub(crate) struct FileTable {
 }
 
 impl FileTable {
-    pub fn new(root: PathBuf, direct: DirectIo, open_max: usize) -> FileTable {
+    pub fn new(root: PathBuf, open_max: usize) -> FileTable {
         FileTable {
             root,
-            direct,
             entries: BTreeMap::new(),
             open: 0,
             open_max,
@@ -156,14 +147,6 @@ impl FileTable {
         }
     }
 
-    /// A send that names the file is queued: its descriptor is opened now, before a removal that
-    /// may follow.
-    pub fn hold_for_send(&mut self, file: FileId) {
-        // An error shows when the send comes to it.
-        let _ = self.for_send(file);
-        self.hold(file);
-    }
-
     /// Something is queued that names the file: its id stays known until `release`. An id that is
     /// not known cannot be held: whatever names it ends with `NotFound`.
     pub fn hold(&mut self, file: FileId) {
@@ -185,56 +168,24 @@ impl FileTable {
         }
     }
 
-    /// The descriptor for sendfile.
-    pub fn for_send(&mut self, file: FileId) -> io::Result<Rc<File>> {
-        self.open(file, |entry| &mut entry.read, false, 0)
-    }
-
-    /// The descriptor for writes and reads by direct I/O; `durable` writes are their own barrier.
-    pub fn for_io(&mut self, file: FileId, durable: bool) -> io::Result<Rc<File>> {
-        let direct = match self.direct {
-            DirectIo::Direct => libc::O_DIRECT,
-            DirectIo::Buffered => 0,
-        };
-        if durable {
-            let own_barrier = if mutant("R01") { 0 } else { libc::O_DSYNC };
-            let flags = direct | own_barrier;
-            self.open(file, |entry| &mut entry.durable, true, flags)
-        } else {
-            self.open(file, |entry| &mut entry.plain, true, direct)
-        }
-    }
-
-    fn open(
-        &mut self,
-        file: FileId,
-        place: impl Fn(&mut Entry) -> &mut Option<Rc<File>>,
-        write: bool,
-        flags: libc::c_int,
-    ) -> io::Result<Rc<File>> {
+    /// A descriptor that is open. [`crate::opening`] opens the others.
+    pub fn get(&mut self, file: FileId, usage: Usage) -> Option<Rc<File>> {
         self.clock += 1;
-        let clock = self.clock;
-        let entry = self.entries.get_mut(&file).ok_or(io::ErrorKind::NotFound)?;
-        entry.last_use = clock;
-        if let Some(open) = place(entry) {
-            return Ok(Rc::clone(open));
-        }
-        let opened = entry.open_by_name(write, flags)?;
-        if flags & libc::O_DIRECT != 0 {
-            require_direct(&opened, &entry.path)?;
-        }
-        if !write {
-            // Reading ahead is explicit, and never goes beyond what may be read.
-            // SAFETY: no memory is involved.
-            unsafe { libc::posix_fadvise(opened.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) };
-        }
-        let opened = Rc::new(File::from_std(opened)?);
-        *place(entry) = Some(Rc::clone(&opened));
-        self.open += 1;
+        let entry = self.entries.get_mut(&file)?;
+        entry.last_use = self.clock;
+        entry.descriptor(usage).clone()
+    }
+
+    /// Keeps a new descriptor, unless its file has been forgotten while it was opened.
+    pub fn insert(&mut self, file: FileId, usage: Usage, opened: &Rc<File>) {
+        let Some(entry) = self.entries.get_mut(&file) else {
+            return;
+        };
+        let former = entry.descriptor(usage).replace(Rc::clone(opened));
+        self.open += usize::from(former.is_none());
         if self.open > self.open_max {
             self.close_least_used();
         }
-        Ok(opened)
     }
 
     /// Closes the least recently used idle descriptors, an eighth of the bound at once.
@@ -257,24 +208,5 @@ impl FileTable {
             }
         }
         self.open -= closed;
-    }
-}
-
-/// A file that went buffered behind our back (a flag set on it, a mount remounted) would keep in
-/// memory what is taken to be on the device: better no write at all.
-fn require_direct(opened: &std::fs::File, path: &Path) -> io::Result<()> {
-    let facts = probe::of_file(opened)?;
-    match probe::why_buffered(&facts) {
-        None => Ok(()),
-        Some(why) => {
-            tracing::error!(
-                file = %path.display(),
-                %why,
-                "the file is opened for direct I/O, which its directory supported at startup; a \
-                 restart checks the directories again, or replace the file by a copy without the \
-                 flag that prevents direct I/O"
-            );
-            Err(io::ErrorKind::Unsupported.into())
-        }
     }
 }

@@ -1,69 +1,62 @@
-//! The helper threads on which a core without a ring reads and writes files.
+//! The helper threads of a core, for calls that may sleep in the filesystem: opens, writes into new blocks,
+//! and under epoll all reads and writes.
 //!
-//! A thread is started when a call finds none idle, up to [`THREADS_MAX`], so a durable write does not
-//! queue behind slow reads. The threads inherit the core's CPU. The number of calls is limited by the tasks
-//! that make them, each of which has two at most. Threads and core share one mutex, which a ring does
-//! without.
+//! The core hands a call to an idle thread through one atomic pointer, so it neither locks nor allocates.
+//! A thread that gets its first call starts the next one. The tasks that make calls limit their number.
 
-use std::cell::RefCell;
-use std::collections::VecDeque;
-use std::future::Future;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
 use std::io;
-use std::os::fd::RawFd;
-use std::pin::Pin;
+use std::ptr::null_mut;
 use std::rc::Rc;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Waker};
+use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering};
+use std::sync::{Arc, Once, OnceLock};
+use std::task::{Poll, Waker};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use highwater_base::CoreId;
 
 use crate::mailbox::Doorbell;
+use crate::pinning::run_on;
 use crate::readiness::BellReader;
+use crate::signal::Signal;
+use crate::topology::Cpu;
 
-/// Of one core. Further calls are queued.
-const THREADS_MAX: usize = 32;
+/// Of one core. Further calls wait.
+const THREADS_MAX: usize = 64;
 /// A thread only makes system calls.
 const STACK_BYTES: usize = 128 << 10;
 
-/// A system call on a file. Reads and writes have memory, its length, and a position in the file.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Call {
-    Read(*mut u8, usize, u64),
-    Write(*const u8, usize, u64),
-    SyncData,
-}
+type Call<'a> = &'a mut (dyn FnMut() + Send);
 
-// SAFETY: `FileThreads::run` requires that the memory is left to the call until it has ended.
-unsafe impl Send for Call {}
-
+/// What a core and one thread share.
 #[derive(Default)]
-struct Queues {
-    /// With their slots and files.
-    calls: VecDeque<(usize, RawFd, Call)>,
-    results: Vec<(usize, io::Result<usize>)>,
-    threads: usize,
-    /// Threads that are not in a system call.
-    idle: usize,
-    is_closed: bool,
+struct Helper {
+    /// Set once the thread exists.
+    thread: OnceLock<Thread>,
+    /// The core sets it to a [`Call`], and the thread resets it when the call has ended.
+    call: AtomicPtr<()>,
 }
 
 struct Shared {
-    queues: Mutex<Queues>,
-    has_calls: Condvar,
-    has_results: Condvar,
+    helpers: [Helper; THREADS_MAX],
+    /// Rung when a call has ended or a thread has started.
     bell: Doorbell,
+    is_closed: AtomicBool,
+    core: CoreId,
+    /// Where the threads run; if empty, wherever their core may.
+    cpus: Vec<Cpu>,
 }
 
-/// What the core knows of one call.
-#[derive(Default)]
-struct Slot {
-    result: Option<io::Result<usize>>,
-    waker: Option<Waker>,
-}
-
-/// See the module.
+/// A core's view of its threads.
 pub(crate) struct FileThreads {
     shared: Arc<Shared>,
-    slots: RefCell<Vec<Slot>>,
-    free_slots: RefCell<Vec<usize>>,
+    /// One bit for each thread that a task is using.
+    taken: Cell<u64>,
+    ended: [Signal; THREADS_MAX],
+    /// Tasks that have found no idle thread.
+    waiting: RefCell<Vec<Waker>>,
 }
 
 thread_local! {
@@ -71,168 +64,174 @@ thread_local! {
 }
 
 impl FileThreads {
-    /// Starts the first thread of this core, and the task that takes results.
-    pub fn start() -> io::Result<()> {
+    /// Starts the first thread of this core, and the task that notices the ends of calls.
+    pub fn start(core: CoreId, cpus: Vec<Cpu>) -> io::Result<()> {
         let shared = Arc::new(Shared {
-            queues: Mutex::default(),
-            has_calls: Condvar::new(),
-            has_results: Condvar::new(),
+            helpers: std::array::from_fn(|_| Helper::default()),
             bell: Doorbell::new()?,
+            is_closed: AtomicBool::new(false),
+            core,
+            cpus,
         });
         let mut bell = BellReader::new(&shared.bell)?;
-        shared.add_thread(&mut shared.lock())?;
+        shared.add_thread(0)?;
+
         let threads = Rc::new(FileThreads {
             shared,
-            slots: RefCell::default(),
-            free_slots: RefCell::default(),
+            taken: Cell::new(0),
+            ended: std::array::from_fn(|_| Signal::default()),
+            waiting: RefCell::new(Vec::with_capacity(2 * THREADS_MAX)),
         });
         THREADS.set(Some(Rc::clone(&threads)));
         monoio::spawn(async move {
             loop {
                 bell.wait().await;
-                threads.take_results(&mut threads.shared.lock(), Waker::wake);
+                threads.wake_callers();
+                threads.wake_waiting();
             }
         });
         Ok(())
     }
 
-    /// Begins a call on a helper thread.
+    /// Whether a call of this core is under way.
+    pub fn is_busy() -> bool {
+        THREADS.with_borrow(|threads| threads.as_ref().is_some_and(|it| it.taken.get() != 0))
+    }
+
+    /// Runs `work` on a helper thread.
     ///
     /// # Safety
-    /// The file stays open, and the call's memory valid and otherwise unused, until the future is dropped.
-    /// Dropping it waits for the call.
-    pub unsafe fn run(file: RawFd, call: Call) -> RunningCall {
+    /// The future is not leaked while `work` borrows anything. Dropping it waits for the call.
+    pub async unsafe fn run<T: Send>(work: impl FnOnce() -> T + Send) -> T {
         let threads = THREADS.with_borrow(Option::clone);
-        let threads = threads.expect("a core under epoll has started its threads");
-        let free = threads.free_slots.borrow_mut().pop();
-        let slot = free.unwrap_or_else(|| {
-            let mut slots = threads.slots.borrow_mut();
-            slots.push(Slot::default());
-            slots.len() - 1
-        });
-        let mut queues = threads.shared.lock();
-        queues.calls.push_back((slot, file, call));
-        if queues.calls.len() > queues.idle && queues.threads < THREADS_MAX {
-            // At the process's limit of threads, those that exist do the work.
-            let _ = threads.shared.add_thread(&mut queues);
-        }
-        drop(queues);
-        threads.shared.has_calls.notify_one();
-        RunningCall {
-            threads,
-            slot: Some(slot),
+        let threads = threads.expect("a core has started its threads");
+        let number = threads.take_idle().await;
+
+        let (mut work, mut result) = (Some(work), None);
+        let mut call: Call<'_> = &mut || result = work.take().map(|work| work());
+        let running = threads.shared.helpers[number].begin(&mut call);
+        threads.ended[number].wait().await;
+        drop(running);
+
+        threads.taken.update(|it| it & !(1 << number));
+        threads.wake_waiting();
+        result.expect("the call has ended")
+    }
+
+    /// Prefers the first threads, so that no more start than were ever needed at once.
+    async fn take_idle(&self) -> usize {
+        poll_fn(|context| {
+            let number = self.taken.get().trailing_ones() as usize;
+            let helper = self.shared.helpers.get(number);
+            if helper.is_some_and(|it| it.thread.get().is_some()) {
+                self.taken.update(|it| it | 1 << number);
+                return Poll::Ready(number);
+            }
+            self.waiting.borrow_mut().push(context.waker().clone());
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn wake_callers(&self) {
+        let mut rest = self.taken.get();
+        while rest != 0 {
+            let number = rest.trailing_zeros() as usize;
+            rest &= rest - 1;
+            if self.shared.helpers[number].is_idle() {
+                self.ended[number].set();
+            }
         }
     }
 
-    fn take_results(&self, queues: &mut Queues, mut wake: impl FnMut(Waker)) {
-        let mut slots = self.slots.borrow_mut();
-        for (slot, result) in queues.results.drain(..) {
-            slots[slot].result = Some(result);
-            slots[slot].waker.take().map(&mut wake);
-        }
+    fn wake_waiting(&self) {
+        self.waiting.borrow_mut().drain(..).for_each(Waker::wake);
     }
 }
 
 impl Drop for FileThreads {
     fn drop(&mut self) {
-        self.shared.lock().is_closed = true;
-        self.shared.has_calls.notify_all();
+        self.shared.is_closed.store(true, Ordering::Release);
+        self.shared.helpers.iter().for_each(Helper::wake);
+    }
+}
+
+impl Helper {
+    fn is_idle(&self) -> bool {
+        self.call.load(Ordering::Acquire).is_null()
+    }
+
+    fn wake(&self) {
+        if let Some(thread) = self.thread.get() {
+            thread.unpark();
+        }
+    }
+
+    fn begin<'a>(&'a self, call: &'a mut Call<'_>) -> RunningCall<'a> {
+        self.call
+            .store(std::ptr::from_mut(call).cast(), Ordering::Release);
+        self.wake();
+        RunningCall(self)
+    }
+}
+
+/// Keeps a call borrowed until its thread is done with it.
+struct RunningCall<'a>(&'a Helper);
+
+impl Drop for RunningCall<'_> {
+    fn drop(&mut self) {
+        // Only a runtime that ends drops a call that is still running.
+        while !self.0.is_idle() {
+            thread::sleep(Duration::from_millis(1));
+        }
     }
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn add_thread(self: &Arc<Shared>, queues: &mut Queues) -> io::Result<()> {
-        let (shared, name) = (Arc::clone(self), "file-io".to_owned());
-        let thread = std::thread::Builder::new()
-            .name(name)
+    fn add_thread(self: &Arc<Shared>, number: usize) -> io::Result<()> {
+        let shared = Arc::clone(self);
+        let builder = thread::Builder::new()
+            .name(format!("file-io-{}", self.core))
             .stack_size(STACK_BYTES);
-        thread.spawn(move || shared.serve())?;
-        queues.threads += 1;
-        queues.idle += 1;
+        let started = builder.spawn(move || shared.serve(number))?;
+
+        self.helpers[number]
+            .thread
+            .get_or_init(|| started.thread().clone());
+        self.bell.count_one();
         Ok(())
     }
 
-    fn serve(&self) {
-        loop {
-            let has_nothing = |it: &mut Queues| it.calls.is_empty() && !it.is_closed;
-            let queues = self.has_calls.wait_while(self.lock(), has_nothing);
-            let mut queues = queues.unwrap_or_else(PoisonError::into_inner);
-            let Some((slot, file, call)) = queues.calls.pop_front() else {
-                return;
-            };
-            queues.idle -= 1;
-            drop(queues);
-            let result = perform(file, call);
-            let mut queues = self.lock();
-            queues.idle += 1;
-            queues.results.push((slot, result));
-            let is_first = queues.results.len() == 1;
-            drop(queues);
-            self.has_results.notify_one();
-            if is_first {
-                self.bell.count_one();
+    fn serve(self: &Arc<Shared>, number: usize) {
+        // If that is forbidden, the core has already reported it.
+        let _ = run_on(&self.cpus);
+
+        let (own, next) = (&self.helpers[number], self.helpers.get(number + 1));
+        while !self.is_closed.load(Ordering::Acquire) {
+            let call = own.call.load(Ordering::Acquire);
+            if call.is_null() {
+                thread::park();
+                continue;
             }
-        }
-    }
-}
 
-fn perform(file: RawFd, call: Call) -> io::Result<usize> {
-    // SAFETY: see `FileThreads::run`.
-    let result = unsafe {
-        match call {
-            Call::Read(into, len, at) => libc::pread(file, into.cast(), len, at as libc::off_t),
-            Call::Write(from, len, at) => libc::pwrite(file, from.cast(), len, at as libc::off_t),
-            Call::SyncData => libc::fdatasync(file) as isize,
-        }
-    };
-    usize::try_from(result).map_err(|_| io::Error::last_os_error())
-}
-
-/// The result of a call that has begun.
-pub(crate) struct RunningCall {
-    threads: Rc<FileThreads>,
-    /// Until the result is taken.
-    slot: Option<usize>,
-}
-
-impl Future for RunningCall {
-    type Output = io::Result<usize>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let number = self.slot.expect("a future is not polled after its end");
-        let mut slots = self.threads.slots.borrow_mut();
-        let Some(result) = slots[number].result.take() else {
-            slots[number].waker = Some(context.waker().clone());
-            return Poll::Pending;
-        };
-        drop(slots);
-        self.threads.free_slots.borrow_mut().push(number);
-        self.slot = None;
-        Poll::Ready(result)
-    }
-}
-
-/// Only a runtime that ends drops a call. It cannot schedule tasks any more, so nobody is woken.
-impl Drop for RunningCall {
-    fn drop(&mut self) {
-        let Some(slot) = self.slot else {
-            return;
-        };
-        let (threads, mut wakers) = (&self.threads, Vec::new());
-        let mut queues = threads.shared.lock();
-        loop {
-            threads.take_results(&mut queues, |waker| wakers.push(waker));
-            if threads.slots.borrow()[slot].result.is_some() {
-                break;
+            if next.is_some_and(|it| it.thread.get().is_none())
+                && let Err(error) = self.add_thread(number + 1)
+            {
+                warn_of_thread_limit(&error);
             }
-            let woken = threads.shared.has_results.wait(queues);
-            queues = woken.unwrap_or_else(PoisonError::into_inner);
+
+            // SAFETY: `RunningCall` keeps the call valid and exclusively borrowed until the store below.
+            unsafe { (*call.cast::<Call<'_>>())() };
+            own.call.store(null_mut(), Ordering::Release);
+            self.bell.count_one();
         }
-        // A waker may be the last owner of another task with a call.
-        drop(queues);
     }
+}
+
+fn warn_of_thread_limit(error: &io::Error) {
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        tracing::warn!(%error, "cannot start another thread, so disk I/O is slower and name lookups may \
+            fail; raise the limit on threads (ulimit -u, TasksMax= in systemd, --pids-limit in Docker)");
+    });
 }

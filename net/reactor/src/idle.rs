@@ -1,7 +1,7 @@
 //! Keeps a core awake for a while after it was active, instead of parking at once.
 //!
 //! A task that yields again and again makes the runtime poll its ring instead of waiting in it. It
-//! stops while a durable write is in flight: the kernel worker that finishes the write may need
+//! stops while a durable write or a helper's call is in flight: the thread that finishes it may need
 //! this very CPU, and a spinning thread would make it wait for a scheduler slice.
 
 use std::rc::Rc;
@@ -11,6 +11,7 @@ use highwater_port::Service;
 use crate::clock::now;
 use crate::config::Idle;
 use crate::core_state::Core;
+use crate::file_threads::FileThreads;
 use crate::signal::yield_now;
 
 pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
@@ -21,7 +22,8 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
     };
     loop {
         core.idle.wait().await;
-        while core.device.durable_in_flight() == 0 && !core.stopped.get() {
+        while core.device.durable_in_flight() == 0 && !FileThreads::is_busy() && !core.stopped.get()
+        {
             let current = now().monotonic_ns;
             if current.saturating_sub(core.last_activity_ns.get()) >= spin_ns {
                 break;

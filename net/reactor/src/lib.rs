@@ -8,9 +8,11 @@
 //! One turn of a core: everything that is ready is stepped into the service; then `turn` calls
 //! `end_turn` once and carries the outbox out (disk requests, sends, connects, mail). Sockets:
 //! `listener` accepts and `dial` connects, `reader` takes whole frames in, `writer` sends gathered
-//! bytes and files, `datagrams` is apart from all that. Disk: `disk` (operations in the ring),
-//! `blocking` (the few system calls that would stall the core), `file_table`. `watchdog` is a process of
-//! its own beside them.
+//! bytes and files, `datagrams` is apart from all that. Work that can wait runs in `slices`. `watchdog` is
+//! a process of its own beside them.
+//!
+//! `disk` dispatches disk requests. Reads and overwrites go through the ring, `opening` and `bulk_write`
+//! use the core's `file_threads`, and `blocking` creates and removes files for all cores.
 //!
 //! Where the kernel refuses a ring, a core runs on epoll (`driver`). Only `readiness`, `file_io` and the
 //! places that take a socket know the difference.
@@ -32,6 +34,7 @@ mod allocations;
 mod arena;
 mod blocking;
 mod boot_disk;
+mod bulk_write;
 mod class;
 mod clock;
 mod closings;
@@ -58,6 +61,7 @@ mod lock;
 mod mailbox;
 mod memory_limit;
 mod offload;
+mod opening;
 mod outside;
 mod parking;
 mod pending_logins;

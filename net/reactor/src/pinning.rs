@@ -51,6 +51,13 @@ pub(crate) fn pin(config: &ReactorConfig, core: usize) {
     }
 }
 
+/// The CPUs of a shard's file threads, if it is pinned. Its own CPU is among them, because a few spare
+/// ones could not write for all shards.
+pub(crate) fn file_cpus(config: &ReactorConfig, core: usize) -> Vec<Cpu> {
+    let own = config.cpus.shards.get(core).filter(|_| config.pin);
+    own.map_or_else(Vec::new, |own| [&config.cpus.spare[..], &[*own]].concat())
+}
+
 /// Gives the thread its CPUs back when dropped: a node that restarts itself inherits them.
 #[derive(Debug)]
 pub struct ConfinedHelpers {

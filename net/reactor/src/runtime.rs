@@ -231,7 +231,7 @@ fn core_thread<S: Service>(
         pinning::pin(&seed.config, seed.id.0.into());
     }
     install_arena(Box::new(arena));
-    let runtime = start_runtime(&seed.config);
+    let runtime = start_runtime(&seed.config, seed.id);
     // A service lives as long as the process. Freeing its state would only delay the exit.
     let make = || make(seed.id).map(ManuallyDrop::new);
     let (mut runtime, service) = match runtime.and_then(|it| Ok((it, make()?))) {
@@ -251,18 +251,18 @@ fn core_thread<S: Service>(
     ended.count_one();
 }
 
-/// With the tasks that stand in for a ring, if it has none.
-fn start_runtime(config: &ReactorConfig) -> Result<driver::Runtime, String> {
+/// With the core's helper threads, and the task that stands in for a ring if it has none.
+fn start_runtime(config: &ReactorConfig, id: CoreId) -> Result<driver::Runtime, String> {
     let mut runtime = driver::start(config.io_driver, config.cores)?;
-    if driver::is_epoll() {
-        let started = runtime.block_on(async {
+    let started = runtime.block_on(async {
+        if driver::is_epoll() {
             let bell = Doorbell::new()?;
             let reader = readiness::register(bell.reader()?)?;
             monoio::spawn(readiness::wake_suspended(bell, reader));
-            FileThreads::start()
-        });
-        started.map_err(|error| format!("cannot start a core on epoll: {error}"))?;
-    }
+        }
+        FileThreads::start(id, pinning::file_cpus(config, id.0.into()))
+    });
+    started.map_err(|error| format!("cannot start the helpers of core {id}: {error}"))?;
     Ok(runtime)
 }
 

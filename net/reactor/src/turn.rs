@@ -12,7 +12,7 @@ use crate::mailbox::Envelope;
 use crate::security::PeerSecurity;
 use crate::slices::SLICE_NS;
 use crate::writer::Company;
-use crate::{admission, datagrams, dial, disk, listener, signal, stalls, timer, writer};
+use crate::{admission, datagrams, dial, disk, listener, opening, signal, stalls, timer, writer};
 
 /// Runs after all inputs that were ready, as often as there were any.
 pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
@@ -117,7 +117,7 @@ fn carry_out<S: Service>(
             admission::log_in(core, connection, principal);
         }),
         Command::Offload(work) => offload(Rc::clone(core), work.0),
-        Command::Hold(file) => core.files.borrow_mut().hold_for_send(file),
+        Command::Hold(file) => opening::hold_for_send(core, file),
         Command::Release(file) => core.files.borrow_mut().release(file),
         Command::HandOver(id, to, message) => with_connection(core, id, |connection| {
             let paused = connection.paused.get();
@@ -190,7 +190,7 @@ fn queue<S: Service>(
         return;
     }
     if let SendPiece::File { file, .. } = &piece {
-        core.files.borrow_mut().hold_for_send(*file);
+        opening::hold_for_send(core, *file);
     }
     let queued_bytes = connection.queued_bytes.get() + piece.len();
     connection.queued_bytes.set(queued_bytes);

@@ -18,9 +18,10 @@ use monoio::net::TcpStream;
 use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::driver::is_epoll;
+use crate::file_table::Usage;
 use crate::send_file::{self, Socket};
 use crate::stream::View;
-use crate::{encrypted, readiness};
+use crate::{encrypted, opening, readiness};
 
 /// Pieces gathered into one call.
 const PIECES_PER_CALL_MAX: usize = 64;
@@ -358,7 +359,7 @@ async fn send_all<S: Service>(
                 let (file, offset, len, readable_end, head) = front;
                 let done = connection.sent.get();
                 let position = offset + done as u64;
-                let source = core.files.borrow_mut().for_send(file);
+                let source = opening::open(core, file, Usage::Send).await;
                 let source = source.inspect_err(|_| bad_range(core, file, position))?;
                 let range = position..offset + len as u64;
                 if done == 0 {

@@ -4,7 +4,7 @@ mod support;
 
 use std::fs;
 
-use highwater_base::disk::{DiskError, DiskOperation, FileId};
+use highwater_base::disk::{DiskError, DiskOperation, FileId, WriteClass};
 use support::disk::{BLOCK, Disk, buffer_of, check_read, create, write};
 use support::{heard, pattern, request_disk};
 
@@ -63,7 +63,7 @@ fn a_write_takes_its_part_of_a_buffer() {
         start: 2 * BLOCK,
         len: BLOCK,
         durable: true,
-        aside: false,
+        class: WriteClass::Bulk,
     });
     assert_eq!(result, Ok(BLOCK));
     let mut wanted = vec![0; 4 * BLOCK];

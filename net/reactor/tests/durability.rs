@@ -14,7 +14,7 @@ use std::path::Path;
 use std::process::Command;
 
 use highwater_base::CoreId;
-use highwater_base::disk::{BootDisk, DiskError, DiskOperation, FileId};
+use highwater_base::disk::{BootDisk, DiskError, DiskOperation, FileId, WriteClass};
 use highwater_port::{CloseReason, ConnectionId, Frame, FrameVerdict, Outbox, SendPiece};
 use highwater_reactor::{DirectIo, OsBootDisk};
 use support::disk::{BLOCK, Disk, attach, create, rename, write};
@@ -144,6 +144,37 @@ fn a_durable_write_is_written_when_it_completes() {
         Ok(BLOCK)
     );
     assert!(is_written(&path, offset, BLOCK as u64));
+    disk.node.stop();
+}
+
+/// The urgent write comes first, so the bulk one goes in slices. Each ends within a block.
+#[test]
+fn a_durable_write_of_any_class_is_written_when_it_completes() {
+    use WriteClass::{Aside, Bulk, Overwrite, Urgent};
+    const BYTES: usize = 300 * BLOCK;
+    let mut disk = Disk::start_with(|config| config.direct_io = DirectIo::Buffered);
+    let path = disk.path("file");
+    reserve(&path, 4 * BYTES as u64);
+    disk.attach(1, "file");
+
+    for (number, wanted) in [Urgent, Bulk, Overwrite, Aside].into_iter().enumerate() {
+        let offset = (number * BYTES) as u64;
+        let result = disk.run(move || {
+            let mut operation = write(1, offset, &pattern(offset, BYTES - 7), true);
+            if let DiskOperation::Write { class, .. } = &mut operation {
+                *class = wanted;
+            }
+            operation
+        });
+
+        assert_eq!(result, Ok(BYTES), "{wanted:?}");
+        assert!(is_written(&path, offset, BYTES as u64), "{wanted:?}");
+        let padded = [pattern(offset, BYTES - 7), vec![0; 7]].concat();
+        assert!(
+            disk.bytes("file")[number * BYTES..][..BYTES] == padded,
+            "{wanted:?}"
+        );
+    }
     disk.node.stop();
 }
 

@@ -11,7 +11,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use highwater_base::disk::{DiskError, DiskOperation, FileId};
+use highwater_base::disk::{DiskError, DiskOperation, FileId, WriteClass};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
 use highwater_base::{AlignedBuffer, Epoch, GenerationId, Offset};
@@ -289,7 +289,7 @@ impl Store {
                 start: 0,
                 len: buffer.filled(),
                 durable: false,
-                aside: true,
+                class: WriteClass::Aside,
             },
             Step::Manifest(manifest) if mutant("K11") => {
                 return self.draft(log).phase = Phase::Ready(Rc::clone(manifest));

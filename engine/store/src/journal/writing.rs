@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use highwater_base::disk::{DiskError, DiskOperation};
+use highwater_base::disk::{DiskError, DiskOperation, WriteClass};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
 use highwater_base::{AlignedBuffer, Now};
@@ -215,7 +215,7 @@ impl Store {
                 start,
                 len,
                 durable: !is_plain && !mutant("S70"),
-                aside: false,
+                class: WriteClass::Urgent,
             };
             self.outbox.request(token, write);
             flight.requests_left += 1;

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use highwater_base::disk::{DiskError, DiskOperation, FileId};
+use highwater_base::disk::{DiskError, DiskOperation, FileId, WriteClass};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
 use highwater_base::{AlignedBuffer, Epoch, Offset};
@@ -225,7 +225,7 @@ impl Store {
             start: 0,
             len: BLOCK_BYTES,
             durable: true,
-            aside: false,
+            class: WriteClass::Bulk,
         };
         self.request_in_background(log, header);
         Some(DiskOperation::Truncate { file, size_bytes })

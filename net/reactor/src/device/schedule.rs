@@ -7,6 +7,8 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::BulkGate;
+
 const MS: u64 = 1_000_000;
 const LIMIT_BYTES_MIN: u64 = 16 << 10;
 const LIMIT_BYTES_MAX: u64 = 32 << 20;
@@ -37,6 +39,7 @@ pub(crate) struct Schedule {
     writing_ns: AtomicU64,
     /// The next sample is the first write that starts after this.
     sample_ns: AtomicU64,
+    pub(super) gate: BulkGate,
 }
 
 impl Schedule {
@@ -50,6 +53,7 @@ impl Schedule {
             starved_ns: u64::MAX.into(),
             writing_ns: 0.into(),
             sample_ns: 0.into(),
+            gate: BulkGate::default(),
         }
     }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use highwater_base::AlignedBuffer;
-use highwater_base::disk::{DiskCompletion, DiskError, DiskOperation, FileId};
+use highwater_base::disk::{DiskCompletion, DiskError, DiskOperation, FileId, WriteClass};
 use highwater_port::{ConnectionId, Frame, FrameVerdict, Outbox};
 
 use super::{Client, Node, Script, Setup, heard, request_disk};
@@ -140,7 +140,7 @@ pub fn write(file: u32, offset: u64, bytes: &[u8], durable: bool) -> DiskOperati
         start: 0,
         len: bytes.len().next_multiple_of(BLOCK),
         durable,
-        aside: false,
+        class: WriteClass::Bulk,
     }
 }
 
