@@ -170,6 +170,11 @@ pub trait BootDisk {
     fn next_written(&self, _path: &str, offset: u64) -> Result<u64, DiskError> {
         Ok(offset)
     }
+    /// Allocates and syncs a whole file, which may be a sparse copy. Returns how many bytes from its start
+    /// are known to be written, so that a plain write there changes no metadata.
+    fn prepare_overwrites(&mut self, _path: &str) -> Result<u64, DiskError> {
+        Ok(0)
+    }
     /// Writes all of `bytes` at `offset` into an existing file, durably, by direct I/O where the
     /// filesystem has it (`offset` and length are multiples of the block size).
     fn write(&mut self, path: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;

@@ -32,7 +32,7 @@ use highwater_store::journal::{self, Replayed};
 use highwater_store::{Barrier, LedgerImage, Superblock};
 
 use crate::cpus::CpuChoice;
-use crate::{barrier, configuration, logging, spares};
+use crate::{barrier, configuration, journal_dir, logging, spares};
 
 /// Enough for a startup and for thousands of metadata changes on a full disk.
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
@@ -125,14 +125,17 @@ impl ShardFactory {
     ) -> Result<ShardFactory, BootError> {
         let mut ledgers = LedgerImage::read_of(boot, superblock.runs()).map_err(BootError::of)?;
         describe_ledgers(&ledgers, &superblock);
+        journal_dir::check_owner(&identity.config, boot, &superblock, &ledgers)?;
         describe_replay(&journal::replay(boot, &ledgers).map_err(BootError::of)?);
         let clean = superblock.clean_shutdown;
         let has_served = superblock.served_run > 0;
-        let newest_run = ledgers.newest_run();
-        let run = superblock
-            .mark_running(boot, newest_run)
+        let journals = if identity.config.journal_bytes > 0 {
+            identity.cores
+        } else {
+            0
+        };
+        let run = journal::begin_run(boot, &mut superblock, &mut ledgers, journals)
             .map_err(BootError::of)?;
-        ledgers.begin_run(run);
         let cluster = membership.map(|membership| {
             Ok(ClusterStart {
                 state: recover_state(

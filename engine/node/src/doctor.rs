@@ -240,15 +240,11 @@ fn check_barrier(probe: &DiskProbe) -> Check {
 }
 
 fn check_journal(data_dir: &Path) -> Check {
-    let files = std::fs::read_dir(data_dir.join(highwater_store::journal::DIRECTORY));
-    match files.map_or(0, Iterator::count) {
-        0 => ok("journal", "none: the segments hold every record"),
-        cores => ok(
+    match crate::journal_dir::is_needed(data_dir) {
+        false => ok("journal", "not in use: the segments hold every record"),
+        true => ok(
             "journal",
-            format!(
-                "in use by {cores} of the cores: stop the node cleanly before you copy single partitions \
-                 or go back to an older version"
-            ),
+            "in use: stop the node cleanly before you copy single partitions or go back to an older version",
         ),
     }
 }

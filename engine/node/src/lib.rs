@@ -19,6 +19,7 @@ pub mod dev;
 mod discovery;
 pub mod doctor;
 mod formatting;
+mod journal_dir;
 pub mod log_tool;
 pub mod logging;
 pub mod mirror_tool;

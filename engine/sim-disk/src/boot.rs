@@ -138,6 +138,17 @@ impl BootDisk for SimDisk {
         Ok(self.media.now(inode).read(offset as usize, into))
     }
 
+    fn prepare_overwrites(&mut self, path: &str) -> Result<u64, DiskError> {
+        let inode = self.names.find(path).ok_or(DiskError::NotFound)?;
+        self.change_or_crash(Vec::new())?;
+        self.media.sync(inode, self.media.moment());
+        self.names.commit_link_of(&mut self.media, inode);
+
+        let pages = self.media.now(inode);
+        let written = (0..pages.size() / BLOCK).take_while(|block| pages.is_written(*block));
+        Ok((written.count() * BLOCK) as u64)
+    }
+
     fn write(&mut self, path: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let inode = self.names.find(path).ok_or(DiskError::NotFound)?;
         self.check_write(inode, offset as usize, bytes);

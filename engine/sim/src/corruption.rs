@@ -122,6 +122,7 @@ pub fn in_journal(disk: &mut SimDisk, is_below_marks: bool, prng: &mut Prng) -> 
             let mut block = [0; BLOCK_BYTES];
             let read = disk.read(&path, number * BLOCK, &mut block);
             if let Some((header, entries)) = decode(&block[..read.expect("the file is there")])
+                && header.run >= ledgers.newest_run()
                 && header.sequence >= ledgers.journal_released(header.core, header.run)
                 && entries.iter().all(is_marked) == is_below_marks
             {

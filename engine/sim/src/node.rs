@@ -287,14 +287,14 @@ impl Node {
         check_directory(disk, is_configured.then_some(CLUSTER))?;
         let mut superblock = Superblock::open(disk)?;
         let mut ledgers = LedgerImage::read_of(disk, superblock.runs())?;
+        journal::check_owner(journal::Owner::read(disk)?, &superblock, &ledgers)?;
         self.replayed_bytes += journal::replay(disk, &ledgers)?.bytes;
         if self.checks_durable_bytes {
             assert!(ledgers.is_readable(), "no ledger was corrupted");
             durable::protect(disk, &ledgers);
         }
         let has_served = superblock.served_run > 0;
-        let run = superblock.mark_running(disk, ledgers.newest_run())?;
-        ledgers.begin_run(run);
+        let run = journal::begin_run(disk, &mut superblock, &mut ledgers, cores)?;
         let address = Network::address(self.host);
         let jobs = Arc::new(Jobs::on(self.host));
         self.jobs = Arc::downgrade(&jobs);

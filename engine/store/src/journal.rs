@@ -16,11 +16,13 @@
 //! | `ring` | its file, and which blocks of that are in use |
 //! | `writing` | which appends it takes, and its writes |
 //! | `settling` | when they go into their segments, and when blocks are released |
+//! | `owner` | which node and run it belongs to |
 //! | `image` | what a process that did not stop cleanly has left |
 //! | `replay` | how that gets into the segments |
 
 pub mod block;
 mod image;
+mod owner;
 mod replay;
 mod ring;
 mod settling;
@@ -30,6 +32,7 @@ use crate::config::StoreConfig;
 use crate::store::Store;
 
 pub use image::{JournalError, JournalImage};
+pub use owner::{Mismatch, Owner, begin_run, check_owner, is_needed};
 pub use replay::{Replayed, replay};
 pub(crate) use settling::Journalled;
 pub(crate) use writing::SMALL_BATCH_BYTES_MAX;

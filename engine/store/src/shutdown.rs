@@ -82,7 +82,6 @@ impl Store {
             return;
         }
         self.shutdown = Shutdown::Saving;
-        self.remove_journal();
         self.full_disk.give_up();
         for log in self.logs.ids() {
             if self

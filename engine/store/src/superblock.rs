@@ -33,6 +33,9 @@ pub const FORMAT_VERSION_COMPACTED: u32 = 3;
 pub const FORMAT_VERSION_QUEUES: u32 = 4;
 /// Format of one whose metadata protects records from deletion. Earlier releases would ignore that.
 pub const FORMAT_VERSION_ARCHIVE: u32 = 5;
+/// The journal has an owner, and may begin segments. The field lies in the upper half of what earlier
+/// releases read as the format, so they reject a directory that needs such a journal.
+pub const JOURNAL_VERSION: u16 = 2;
 pub(crate) const COPIES: usize = 4;
 const AGREEING_MIN: usize = 2;
 pub(crate) const CONTENT_BYTES: usize = 64;
@@ -46,6 +49,8 @@ pub struct Superblock {
     pub node_id: NodeId,
     pub disk_id: DiskId,
     pub format_version: u32,
+    /// [`JOURNAL_VERSION`] while the journal may hold the only copy of records, and otherwise 0.
+    pub journal_version: u16,
     /// The last process stopped cleanly.
     pub clean_shutdown: bool,
     /// A run has served with a file for its vote: where there is none, it was lost.
@@ -124,6 +129,7 @@ impl Superblock {
             node_id,
             disk_id,
             format_version: FORMAT_VERSION_AT_REST,
+            journal_version: 0,
             clean_shutdown: true,
             keeps_vote: false,
             sequence: FIRST_SEQUENCE,
@@ -265,6 +271,7 @@ impl Superblock {
     pub fn mark_clean(&mut self, boot: &mut dyn BootDisk) -> Result<(), SuperblockError> {
         let next = Superblock {
             format_version: FORMAT_VERSION_AT_REST,
+            journal_version: 0,
             clean_shutdown: true,
             sequence: self.sequence + 1,
             ..*self
@@ -301,7 +308,8 @@ impl Superblock {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut block = vec![0u8; BLOCK_BYTES];
         block[0..4].copy_from_slice(&MAGIC.to_le_bytes());
-        block[4..8].copy_from_slice(&self.format_version.to_le_bytes());
+        block[4..6].copy_from_slice(&(self.format_version as u16).to_le_bytes());
+        block[6..8].copy_from_slice(&self.journal_version.to_le_bytes());
         block[8..16].copy_from_slice(&self.sequence.to_le_bytes());
         block[16..32].copy_from_slice(&self.cluster_id.0);
         block[32..48].copy_from_slice(&self.disk_id.0);
@@ -344,15 +352,20 @@ pub(crate) fn decode(block: &[u8]) -> Copy {
     if u32::from_le_bytes(take(block, 0)) != MAGIC || crc32c(&block[..CONTENT_BYTES]) != crc {
         return Copy::Damaged;
     }
-    let format_version = u32::from_le_bytes(take(block, 4));
+    let format_version = u32::from(u16::from_le_bytes(take(block, 4)));
+    let journal_version = u16::from_le_bytes(take(block, 6));
     if !(FORMAT_VERSION_AT_REST..=FORMAT_VERSION_ARCHIVE).contains(&format_version) {
         return Copy::Foreign(format_version);
+    }
+    if ![0, JOURNAL_VERSION].contains(&journal_version) {
+        return Copy::Foreign(u32::from_le_bytes(take(block, 4)));
     }
     Copy::Good(Superblock {
         cluster_id: ClusterId(take(block, 16)),
         node_id: NodeId(i32::from_le_bytes(take(block, 48))),
         disk_id: DiskId(take(block, 32)),
         format_version,
+        journal_version,
         clean_shutdown: block[52] != 0,
         keeps_vote: block[53] != 0,
         sequence: u64::from_le_bytes(take(block, 8)),

@@ -290,7 +290,7 @@ fn create(path: &Path, size_bytes: u64, first: &[u8], direct: DirectIo) -> io::R
 }
 
 /// Reserves blocks and sets the size; a filesystem without fallocate gets the size alone.
-fn allocate(file: &File, size_bytes: u64) -> io::Result<()> {
+pub(crate) fn allocate(file: &File, size_bytes: u64) -> io::Result<()> {
     if size_bytes == 0 {
         return Ok(());
     }

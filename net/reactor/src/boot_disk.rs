@@ -11,6 +11,7 @@ use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
 use highwater_base::limits::BLOCK_BYTES;
 
 use crate::blocking::{self, disk_error};
+use crate::extents;
 use crate::reserve::Reserve;
 
 /// Bytes written at a time.
@@ -110,6 +111,17 @@ impl BootDisk for OsBootDisk {
         Ok(blocking::next_written(&file, offset))
     }
 
+    fn prepare_overwrites(&mut self, path: &str) -> Result<u64, DiskError> {
+        let path = self.root.join(path);
+        let file = sort(self.open_for_write(&path, false))?;
+        sort(blocking::allocate(&file, sort(file.metadata())?.len()))?;
+
+        // The process that made the file may have been killed before it synced.
+        sort(file.sync_all())?;
+        sort(blocking::sync_parent(&path))?;
+        Ok(extents::written_bytes(&file))
+    }
+
     fn write(&mut self, path: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         assert!(
             offset.is_multiple_of(BLOCK_BYTES as u64) && bytes.len().is_multiple_of(BLOCK_BYTES),
@@ -186,6 +198,23 @@ mod tests {
         assert!([48 << 20, u64::MAX].contains(&behind), "{behind}");
         assert_eq!(disk.next_written("none", 0), Err(DiskError::NotFound));
         fs::remove_dir_all(&root).unwrap();
+    }
+
+    #[test]
+    fn a_sparse_file_is_allocated_and_only_its_written_front_counts() {
+        let root = std::env::temp_dir().join(format!("highwater-sparse-{}", std::process::id()));
+        let mut disk = OsBootDisk::new(&root, false);
+        disk.create_zeroed("file", 1 << 20).unwrap();
+        disk.write("file", 7 << 20, &vec![1; 1 << 20]).unwrap();
+        // Cached pages must not count as written.
+        disk.read("file", 0, &mut vec![0; 8 << 20]).unwrap();
+
+        let written = disk.prepare_overwrites("file").unwrap();
+        let allocated = fs::metadata(root.join("file")).unwrap().blocks() * 512;
+        fs::remove_dir_all(&root).unwrap();
+        // A filesystem that cannot tell says 0.
+        assert!([0, 1 << 20].contains(&written), "{written}");
+        assert!(written == 0 || allocated >= 8 << 20, "{allocated}");
     }
 
     #[test]

@@ -49,6 +49,7 @@ mod dial;
 mod disk;
 mod driver;
 mod encrypted;
+mod extents;
 mod file_io;
 mod file_table;
 mod file_threads;

@@ -251,6 +251,7 @@ pub fn recover_shard(
     };
     let begun = store.begin_ledger(boot, owned);
     begun.map_err(|error| error.to_string())?;
+    store.open_journal(boot).map_err(|it| it.to_string())?;
     scrubbing::begin(&mut store, boot, config, &image);
     let mut shard = Shard::new(ShardParts {
         core,

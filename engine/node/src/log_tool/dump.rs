@@ -204,6 +204,7 @@ impl Dump<'_> {
                     .with("disk_id", it.disk_id.to_string())
                     .with("node_id", it.node_id.0)
                     .with("format_version", it.format_version)
+                    .with("journal_version", it.journal_version)
                     .with("clean_shutdown", it.clean_shutdown),
                 Err(why) => line.with("state", "bad").with("reason", why),
             })?;

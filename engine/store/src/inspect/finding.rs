@@ -123,6 +123,9 @@ kinds! {
         "a durable block of the journal is corrupt and may still be needed"
         "replays the other blocks; records that only this one held become a hole below the \
          durable mark"
+    JournalMismatch "journal-mismatch" Damage
+        "the journal is missing after an unclean stop, or belongs to another node or run"
+        "refuses to start; mount the journal's device, or put its files back"
     OldCopy "old-copy" Damage
         "a file is from an earlier run of the node than the superblock, or the superblock itself \
          is: an old copy was restored"
@@ -237,7 +240,7 @@ kinds! {
     JournalUnsettled "journal-unsettled" Note
         "records are in the journal that may not be in their segments yet; partitions are verified as if \
          they were"
-        "writes them there and removes the journal; copy no partition elsewhere before that"
+        "writes them there; copy no partition elsewhere before that"
     SuperblockUpdate "superblock-update" Note
         "an update of the superblock was interrupted between its two halves"
         "takes the newer one that two copies agree on"

@@ -3,15 +3,27 @@
 use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
 
 use super::{Finding, FindingKind, VerifyHost};
-use crate::LedgerImage;
-use crate::journal::{DIRECTORY, JournalImage};
+use crate::journal::{DIRECTORY, JournalImage, Owner, check_owner};
 use crate::read_only::View;
+use crate::{LedgerImage, Superblock};
 
 pub(super) fn verify_journals(
     boot: &dyn BootDisk,
+    superblock: Option<Superblock>,
     ledgers: &LedgerImage,
     host: &mut dyn VerifyHost,
 ) -> JournalImage {
+    if let (Some(superblock), Ok(owner)) = (superblock, Owner::read(boot))
+        && let Err(mismatch) = check_owner(owner, &superblock, ledgers)
+    {
+        host.finding(Finding::of(
+            FindingKind::JournalMismatch,
+            DIRECTORY,
+            mismatch.to_string(),
+        ));
+        return JournalImage::default();
+    }
+
     let image = JournalImage::read(boot, ledgers).unwrap_or_else(|failed| {
         host.finding(Finding::of(
             FindingKind::Unreadable,

@@ -135,7 +135,8 @@ const SEGMENT_HEADER: Layout = &[
 
 const SUPERBLOCK: Layout = &[
     ("magic", Shape::LittleHex(4)),
-    ("format_version", Shape::Little(4)),
+    ("format_version", Shape::Little(2)),
+    ("journal_version", Shape::Little(2)),
     ("sequence", Shape::Little(8)),
     ("cluster_id", Shape::Cluster),
     ("disk_id", Shape::Disk),
@@ -350,6 +351,7 @@ mod tests {
             node_id: NodeId(12),
             disk_id: DiskId([3; 16]),
             format_version: 1,
+            journal_version: 0,
             keeps_vote: false,
             clean_shutdown: true,
             sequence: 99,

@@ -65,7 +65,7 @@ pub fn verify_node(boot: &dyn BootDisk, host: &mut dyn VerifyHost) -> NodeFacts 
     }
     let journal = ledgers
         .as_ref()
-        .map(|ledgers| verify_journals(boot, ledgers, host));
+        .map(|ledgers| verify_journals(boot, superblock, ledgers, host));
     NodeFacts {
         superblock,
         journal: journal.unwrap_or_default(),

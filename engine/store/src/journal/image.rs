@@ -13,12 +13,13 @@ use highwater_base::mutants::mutant;
 
 use super::DIRECTORY;
 use super::block::{SegmentName, decode};
-use crate::LedgerImage;
+use super::owner::{Owner, is_needed};
 use crate::batch_scan::BatchScan;
 use crate::log_file::LogFile;
 use crate::segment::{
     HEADER_BLOCK_BYTES, SegmentHeader, TOPICS_DIRECTORY, block_floor, partition_directory,
 };
+use crate::{LedgerImage, Superblock};
 
 /// A journal that cannot be replayed.
 #[derive(Debug, thiserror::Error)]
@@ -80,7 +81,7 @@ pub struct JournalImage {
     pub damaged: Vec<(String, u64)>,
 }
 
-fn list(boot: &dyn BootDisk, path: &str) -> Result<Vec<DirectoryEntry>, JournalError> {
+pub(super) fn list(boot: &dyn BootDisk, path: &str) -> Result<Vec<DirectoryEntry>, JournalError> {
     match boot.list(path) {
         Err(DiskError::NotFound) => Ok(Vec::new()),
         listed => listed.map_err(at(path)),
@@ -94,11 +95,21 @@ impl JournalImage {
     /// A file or directory cannot be opened. Damage is not an error.
     pub fn read(boot: &dyn BootDisk, ledgers: &LedgerImage) -> Result<JournalImage, JournalError> {
         let (mut image, mut segments) = (JournalImage::default(), BTreeMap::new());
+        let owner = Owner::read(boot)?;
+        if owner.is_some() && Superblock::open(boot).is_ok_and(|it| !is_needed(owner, &it)) {
+            return Ok(image);
+        }
+
+        // A run replays before it claims the journal, and before it writes its ledgers.
+        let claimed = owner.filter(|_| !mutant("J03")).map_or(0, |it| it.run);
+        let run = claimed
+            .max(ledgers.newest_run())
+            .max(ledgers.checkpoint_run());
         for entry in list(boot, DIRECTORY)?.iter().filter(|it| !it.is_directory) {
             let path = format!("{DIRECTORY}/{}", entry.name);
             let mut file = BatchScan::new(&path, entry.size_bytes);
             let missing =
-                read_entries(boot, &mut file, ledgers, &mut segments).map_err(at(&path))?;
+                read_entries(boot, &mut file, ledgers, run, &mut segments).map_err(at(&path))?;
             image
                 .damaged
                 .extend((missing > 0).then_some((path, missing)));
@@ -146,10 +157,9 @@ fn read_entries(
     boot: &dyn BootDisk,
     file: &mut BatchScan<'_>,
     ledgers: &LedgerImage,
+    run: u64,
     segments: &mut BTreeMap<SegmentName, Patches>,
 ) -> Result<u64, DiskError> {
-    // A run replays before it writes its ledgers.
-    let run = ledgers.newest_run().max(ledgers.checkpoint_run());
     let (mut blocks, mut released, mut completed) = (BTreeMap::new(), 0, 0);
     for position in (0..file.end()).step_by(BLOCK_BYTES) {
         let block = file.raw(boot, position, BLOCK_BYTES)?;

@@ -1,5 +1,4 @@
-//! A start writes what the journals hold into the segments, and then removes them. Interrupted, it does the
-//! same again.
+//! A start writes what the journals hold into the segments. Interrupted, it does the same again.
 //!
 //! Bytes that a segment has already are written all the same: a process that was killed may have left them
 //! in the device's cache. Where the two differ the journal is right, whose block has just passed its
@@ -10,8 +9,8 @@ use std::ops::Range;
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::limits::BLOCK_BYTES;
 
-use super::DIRECTORY;
 use super::image::{JournalError, JournalImage, Patches, at};
+use super::owner::{Owner, remove_files_from};
 use crate::LedgerImage;
 use crate::damage::is_damage;
 use crate::segment::{block_ceil, block_floor};
@@ -32,9 +31,6 @@ pub struct Replayed {
 /// # Errors
 /// The disk refuses. The journals stay then.
 pub fn replay(boot: &mut dyn BootDisk, ledgers: &LedgerImage) -> Result<Replayed, JournalError> {
-    if boot.list(DIRECTORY) == Err(DiskError::NotFound) {
-        return Ok(Replayed::default());
-    }
     let image = JournalImage::read(boot, ledgers)?;
     let mut mended = Vec::new();
     for (path, (size_bytes, patches)) in &image.files {
@@ -44,7 +40,12 @@ pub fn replay(boot: &mut dyn BootDisk, ledgers: &LedgerImage) -> Result<Replayed
         }
         mended.extend((differing > 0).then(|| path.clone()));
     }
-    boot.remove(DIRECTORY).map_err(at(DIRECTORY))?;
+
+    // Blocks of unknown origin might name a future run, so their files are not used again.
+    if Owner::read(boot)?.is_none() {
+        remove_files_from(boot, 0)?;
+    }
+
     let (segments, bytes) = image.size();
     Ok(Replayed {
         segments,

@@ -1,16 +1,16 @@
 //! The journal's file: block `n` lies at `n` modulo its length.
 //!
-//! It is made when appends first want it, zeroed ahead of its first round, and removed by a clean
-//! stop or by the next start.
+//! It is made when appends first want it, zeroed ahead of its first round, and kept for later runs.
 
 use std::ops::Range;
 use std::rc::Rc;
 
-use highwater_base::disk::{DiskError, DiskOperation, FileId};
+use highwater_base::disk::{BootDisk, DiskError, DiskOperation, FileId};
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Now};
 
 use super::DIRECTORY;
+use super::image::{JournalError, at, list};
 use crate::segment::blank_block;
 use crate::store::Store;
 use crate::tokens::{TokenKind, token};
@@ -27,6 +27,11 @@ const RETRY_MS: u64 = 10_000;
 
 pub(super) fn path_of(core: CoreId) -> String {
     format!("{DIRECTORY}/core-{core}")
+}
+
+/// The core whose file has this name.
+pub(super) fn core_of(name: &str) -> Option<usize> {
+    name.strip_prefix("core-")?.parse().ok()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,6 +107,33 @@ impl Ring {
 }
 
 impl Store {
+    /// Takes over the file of an earlier run. This run has to have claimed the journal.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn open_journal(&mut self, boot: &mut dyn BootDisk) -> Result<(), JournalError> {
+        let (ring, core) = (&mut self.journal.ring, self.config.core);
+        let mut entries = list(boot, DIRECTORY)?.into_iter();
+        let Some(entry) = entries.find(|it| core_of(&it.name) == Some(core.0.into())) else {
+            return Ok(());
+        };
+
+        let path = path_of(core);
+        let has_size = ring.blocks > 0 && entry.size_bytes == ring.blocks * BLOCK_BYTES;
+        let Some(Ok(written_bytes)) = has_size.then(|| boot.prepare_overwrites(&path)) else {
+            // Its blocks are void, and a new file is made when appends want one.
+            return boot.remove(&path).map_err(at(&path));
+        };
+
+        ring.zeroed = if mutant("J04") {
+            ring.blocks
+        } else {
+            ring.blocks.min(written_bytes / BLOCK_BYTES)
+        };
+        ring.state = State::Ready(self.files.attach(path, &mut self.outbox));
+        Ok(())
+    }
+
     /// Makes the file, or zeroes on, if that is due.
     pub(super) fn prepare_journal(&mut self, now: Now) {
         let ring = &mut self.journal.ring;
@@ -158,21 +190,6 @@ impl Store {
                 ring.state = State::Ready(file);
             }
             (State::Absent { .. } | State::Ready(_), _) => unreachable!("nothing was under way"),
-        }
-    }
-
-    /// For a clean stop.
-    pub(crate) fn remove_journal(&mut self) {
-        assert!(
-            self.journal.is_idle(),
-            "all is settled before a journal goes"
-        );
-        if let Some(file) = self.journal.ring.file() {
-            let path = self.files.detach(file, &mut self.outbox);
-            self.outbox.remove(path);
-            self.journal.ring.state = State::Absent {
-                again_at_ns: u64::MAX,
-            };
         }
     }
 }

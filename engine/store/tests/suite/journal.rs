@@ -84,7 +84,6 @@ fn one_write_makes_the_appends_of_many_logs_durable() {
     }
     let (log, _) = after_power_loss(&mut world, Quorum::OfOne);
     assert_eq!(world.consume(log, 0, 1000).len(), 3);
-    assert!(!world.disk.exists(JOURNAL));
 }
 
 #[test]
@@ -282,7 +281,7 @@ fn what_is_written_is_not_settled_before_its_barrier() {
 }
 
 #[test]
-fn it_is_settled_by_age_and_gone_after_a_clean_stop() {
+fn it_is_settled_by_age_and_by_a_clean_stop() {
     let (mut world, logs) = journalled(Quorum::OfOne);
     let figures = world.store.journal_figures();
     assert_eq!(
@@ -302,7 +301,6 @@ fn it_is_settled_by_age_and_gone_after_a_clean_stop() {
     );
     rounds(&mut world, &logs, 1);
     world.shutdown();
-    assert!(!world.disk.exists(JOURNAL));
     let (_, report) = after_power_loss(&mut world, Quorum::OfOne);
     assert_eq!((report.end, report.from_checkpoint), (Offset(6), true));
 }

@@ -9,8 +9,10 @@ use highwater_base::crc::crc32c;
 use highwater_base::disk::DiskRequest;
 use highwater_base::prng::Prng;
 use highwater_base::record_batch::patch_offset_and_epoch;
-use highwater_base::{BatchHeader, ClusterId, CoreId, Epoch, Now, Offset, PartitionIndex, TopicId};
-use highwater_store::journal::{self, JournalError};
+use highwater_base::{
+    BatchHeader, ClusterId, CoreId, Epoch, NodeId, Now, Offset, PartitionIndex, TopicId,
+};
+use highwater_store::journal::{self, JournalError, Owner};
 use highwater_store::{
     AppendError, Appended, Barrier, LedgerError, LedgerImage, LogConfig, LogId, MarksLedger,
     PartitionSpec, Quorum, ReadError, ReadOutcome, ReadPiece, RecoverError, RecoveryReport, Store,
@@ -137,16 +139,29 @@ fn open_store(
     disk: &mut SimDisk,
 ) -> Result<(Store, LedgerImage), LedgerError> {
     let mut image = LedgerImage::read(disk)?;
-    journal::replay(disk, &image)
-        .map_err(|JournalError { path, error }| LedgerError { path, error })?;
+    let failed = |JournalError { path, error }| LedgerError { path, error };
+    journal::replay(disk, &image).map_err(failed)?;
     // Where a test made a superblock, it counts the runs.
-    let run = match Superblock::open(disk) {
-        Ok(mut superblock) => superblock.mark_running(disk, image.newest_run()),
-        Err(_) => Ok(image.newest_run() + 1),
+    let owner = match Superblock::open(disk) {
+        Ok(mut superblock) => {
+            let run = superblock.mark_running(disk, image.newest_run());
+            Owner::of(&superblock, run.expect("the disk is well"))
+        }
+        Err(_) => {
+            let claimed = Owner::read(disk).map_err(failed)?.map_or(0, |it| it.run);
+            Owner {
+                cluster_id: CLUSTER,
+                node_id: NodeId(1),
+                run: claimed.max(image.newest_run()) + 1,
+            }
+        }
     };
-    image.begin_run(run.expect("the disk is well"));
+    image.begin_run(owner.run);
+    owner.claim(disk, 1).map_err(failed)?;
     let ledger = MarksLedger::create(disk, config.core, &image, |_| true)?;
-    Ok((Store::new(config, CLUSTER, ledger), image))
+    let mut store = Store::new(config, CLUSTER, ledger);
+    store.open_journal(disk).map_err(failed)?;
+    Ok((store, image))
 }
 
 impl World {
