@@ -32,6 +32,7 @@ use highwater_store::journal::{self, Replayed};
 use highwater_store::{Barrier, LedgerImage, Superblock};
 
 use crate::cpus::CpuChoice;
+use crate::journal_dir::JournalDir;
 use crate::{barrier, configuration, journal_dir, logging, spares};
 
 /// Enough for a startup and for thousands of metadata changes on a full disk.
@@ -91,6 +92,7 @@ pub struct ShardFactory {
     run: u64,
     superblock: Mutex<Superblock>,
     barrier: Barrier,
+    journal_barrier: Option<Barrier>,
     /// Only in a cluster of several nodes.
     cluster: Option<ClusterStart>,
     direct_io: bool,
@@ -116,10 +118,11 @@ impl ShardFactory {
     ///
     /// # Errors
     /// Ledgers that cannot be read at all, a superblock that cannot be written.
-    pub fn new(
+    pub(crate) fn new(
         identity: NodeIdentity,
         boot: &mut OsBootDisk,
         probe: &DiskProbe,
+        journal: &JournalDir,
         mut superblock: Superblock,
         membership: Option<Membership>,
     ) -> Result<ShardFactory, BootError> {
@@ -167,6 +170,10 @@ impl ShardFactory {
             run,
             superblock: Mutex::new(superblock),
             barrier: barrier::choose(probe).barrier,
+            journal_barrier: journal
+                .own_device
+                .as_ref()
+                .map(|it| barrier::choose(it).barrier),
             direct_io: probe.buffered.is_none(),
             handoff: MetadataHandoff::default(),
             recovered: AtomicUsize::new(0),
@@ -222,6 +229,7 @@ impl ShardFactory {
             ledgers: &self.ledgers,
             has_served: self.has_served,
             barrier: self.barrier,
+            journal_barrier: self.journal_barrier,
             now: started,
             seeds: [random(), random(), random()],
             metadata_records_max: METADATA_RECORDS_MAX,

@@ -63,7 +63,15 @@ impl TestDirectory {
         };
         let mut disk = self.disk();
         let superblock = open_superblock(&mut disk, &self.0, 1).expect("formatted");
-        ShardFactory::new(identity, &mut disk, &probe, superblock, None).expect("readable")
+        ShardFactory::new(
+            identity,
+            &mut disk,
+            &probe,
+            &Default::default(),
+            superblock,
+            None,
+        )
+        .expect("readable")
     }
 }
 

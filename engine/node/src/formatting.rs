@@ -100,7 +100,9 @@ pub fn require_empty(boot: &OsBootDisk, data_dir: &Path) -> Result<(), BootError
     let entries = boot.list("").map_err(BootError::of)?;
     let mut foreign = entries
         .iter()
-        .filter(|entry| !is_left_by_formatting(&entry.name));
+        .filter(|entry| !is_left_by_formatting(&entry.name))
+        // An operator may have mounted or linked it already.
+        .filter(|entry| entry.name != highwater_store::journal::DIRECTORY);
     let ours = foreign
         .clone()
         .find(|entry| OF_A_NODE.contains(&entry.name.as_str()));

@@ -1,13 +1,117 @@
 //! Where a node's journal is, and whether the node may use it.
+//!
+//! Everything opens the journal as `journal/` in the data directory. `journal_dir` makes that a symbolic
+//! link, so the offline tools need no configuration. An operator's own link or mount works as well.
 
+use std::error::Error;
+use std::fs::{self, File};
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
 
 use highwater_meta::config::NodeConfig;
-use highwater_reactor::OsBootDisk;
+use highwater_reactor::{DiskProbe, OsBootDisk};
 use highwater_store::journal::{self, DIRECTORY, Mismatch, Owner};
 use highwater_store::{LedgerImage, Superblock};
+use rustix::fs::{FlockOperation, flock};
 
 use crate::boot::BootError;
+
+/// The journal's directory while a node uses it.
+#[derive(Debug, Default)]
+pub(crate) struct JournalDir {
+    /// Set if it is on another device than the data directory.
+    pub own_device: Option<DiskProbe>,
+    /// A copy of the data directory has the same link, but another lock file.
+    _lock: Option<File>,
+}
+
+impl JournalDir {
+    /// Links, locks and examines the directory. `data` describes the data directory, which is locked.
+    pub fn open(config: &NodeConfig, data: &DiskProbe) -> Result<JournalDir, BootError> {
+        let wanted = &config.journal_dir;
+        if !wanted.is_empty() {
+            link(&config.data_dir, Path::new(wanted))
+                .map_err(|error| BootError(format!("journal_dir = {wanted:?}: {error}")))?;
+        }
+
+        let path = config.data_dir.join(DIRECTORY);
+        if !path.is_symlink() && !path.exists() {
+            return Ok(JournalDir::default());
+        }
+        JournalDir::examine(&config.data_dir, data).map_err(|error| {
+            let path = path.read_link().unwrap_or(path);
+            BootError(format!(
+                "cannot use the journal in {}: {error}",
+                path.display()
+            ))
+        })
+    }
+
+    fn examine(data_dir: &Path, data: &DiskProbe) -> Result<JournalDir, Box<dyn Error>> {
+        let path = data_dir.join(DIRECTORY);
+        let directory = File::open(&path)
+            .map_err(|error| format!("{error}; mount its device, or set journal_dir"))?;
+        // Some network filesystems cannot lock a directory. The owner's file still protects it there.
+        if flock(&directory, FlockOperation::NonBlockingLockExclusive)
+            == Err(rustix::io::Errno::WOULDBLOCK)
+        {
+            return Err("another process is using it; give this node its own journal_dir".into());
+        }
+
+        let is_elsewhere = directory.metadata()?.dev() != data_dir.metadata()?.dev();
+        let probe = highwater_reactor::probe_disk(&path)?;
+        if let (None, Some(found)) = (&data.buffered, &probe.buffered) {
+            return Err(format!(
+                "it has no direct I/O: {}; use a plain directory of ext4 or XFS",
+                found.why
+            )
+            .into());
+        }
+
+        // The node opens all of its files in the same way.
+        let probe = DiskProbe {
+            buffered: data.buffered.clone(),
+            ..probe
+        };
+        Ok(JournalDir {
+            own_device: is_elsewhere.then_some(probe),
+            _lock: Some(directory),
+        })
+    }
+}
+
+/// Points `journal/` at `wanted`. The files behind a former link stay as they are.
+fn link(data_dir: &Path, wanted: &Path) -> Result<(), Box<dyn Error>> {
+    // The node does not create it, because its device may not be mounted.
+    let target = wanted.read_dir().and_then(|_| wanted.canonicalize());
+    let target =
+        target.map_err(|error| format!("{error}; mount its device, or create the directory"))?;
+    let path = data_dir.join(DIRECTORY);
+    if path.canonicalize().is_ok_and(|it| it == target) {
+        return Ok(());
+    }
+    if target.starts_with(data_dir.canonicalize()?) {
+        return Err("it is within data_dir; choose a directory outside".into());
+    }
+
+    if let Ok(former) = path.read_link() {
+        tracing::warn!(from = %former.display(), to = %target.display(), "the journal's directory changes");
+        fs::remove_file(&path)?;
+    } else if path.exists() {
+        if is_needed(data_dir) {
+            tracing::warn!(
+                "journal_dir takes effect after a clean stop; the journal in data_dir is in use"
+            );
+            return Ok(());
+        }
+        fs::remove_dir_all(&path)?;
+    }
+    symlink(&target, &path)?;
+
+    // The operator may have made the directory a moment ago, and a power loss must not take it away.
+    rustix::fs::syncfs(File::open(&target)?)?;
+    Ok(File::open(data_dir)?.sync_all()?)
+}
 
 /// Whether the journal of a data directory may hold records that no segment has.
 pub(crate) fn is_needed(data_dir: &Path) -> bool {

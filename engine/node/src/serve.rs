@@ -22,6 +22,7 @@ use highwater_store::{Superblock, SuperblockError};
 use crate::boot::{self, BootError, Membership, ShardFactory};
 use crate::cluster_file::{self, ClusterFile};
 use crate::cpus::CpuChoice;
+use crate::journal_dir::JournalDir;
 use crate::ops::{Shards, process_figures};
 use crate::own_address::OwnAddress;
 use crate::quarantine_count::quarantine_source;
@@ -56,7 +57,7 @@ pub fn serve(
     let (addresses, bound) = boot::hold_addresses(&config, cpus.cores, for_nodes)?;
     let listen = bound[0];
     let security = material.start(&mut config, &bound).map_err(BootError)?;
-    let (probe, mut disk, superblock) = open_data_dir(&config)?;
+    let (probe, journal, mut disk, superblock) = open_data_dir(&config)?;
     let config = Arc::new(config);
     let volume = highwater_reactor::watch_volume(&config.data_dir).map_err(BootError::of)?;
     let running = Arc::default();
@@ -80,7 +81,9 @@ pub fn serve(
         ready_line: ready_line.clone(),
     });
     crate::copier::start(&identity, is_cluster, &node, &running).map_err(BootError::of)?;
-    let factory = ShardFactory::new(identity, &mut disk, &probe, superblock, membership)?;
+    let factory = ShardFactory::new(
+        identity, &mut disk, &probe, &journal, superblock, membership,
+    )?;
     let reactor = ReactorConfig {
         pulse,
         security: security.transport,
@@ -107,13 +110,21 @@ pub fn serve(
 }
 
 /// Formats an empty directory.
-fn open_data_dir(config: &NodeConfig) -> Result<(DiskProbe, OsBootDisk, Superblock), BootError> {
+fn open_data_dir(
+    config: &NodeConfig,
+) -> Result<(DiskProbe, JournalDir, OsBootDisk, Superblock), BootError> {
     let probe = highwater_reactor::probe_disk(&config.data_dir).map_err(BootError::of)?;
     require_flushes(&probe, config.allow_no_barrier)?;
     let mut disk = OsBootDisk::new(&config.data_dir, probe.buffered.is_none());
     let superblock = formatting::open_superblock(&mut disk, &config.data_dir, config.node_id)?;
     private_files::restrict_existing(&config.data_dir);
-    Ok((probe, disk, superblock))
+
+    let journal = JournalDir::open(config, &probe)?;
+    if let Some(device) = &journal.own_device {
+        tracing::info!(device = %device.device.name, "the journal has a device of its own");
+        require_flushes(device, config.allow_no_barrier)?;
+    }
+    Ok((probe, journal, disk, superblock))
 }
 
 /// The configuration as this machine can run it, and its shards.

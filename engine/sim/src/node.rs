@@ -313,6 +313,7 @@ impl Node {
             ledgers: &ledgers,
             has_served,
             barrier: self.device.0,
+            journal_barrier: None,
             now,
             seeds: {
                 let (first, second) = (prng.next_u64(), prng.next_u64());

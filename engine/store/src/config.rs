@@ -24,6 +24,8 @@ pub struct StoreConfig {
     /// Bound of all buffers: append windows, tail cache, lookup reads.
     pub tail_cache_bytes: usize,
     pub barrier: Barrier,
+    /// Set if the journal is on another device, whose writes flush nothing of this one.
+    pub journal_barrier: Option<Barrier>,
     /// Progress marks reach the ledger at most this long after the acknowledgement...
     pub ledger_lag_ms: u64,
     /// ...or after this many appended bytes.
@@ -60,6 +62,7 @@ impl Default for StoreConfig {
             core: CoreId(0),
             tail_cache_bytes: 64 << 20,
             barrier: Barrier::DeviceFlush,
+            journal_barrier: None,
             ledger_lag_ms: 10,
             ledger_lag_bytes: 1 << 20,
             barriers_in_flight_max: 2,

@@ -85,6 +85,7 @@ fn start(
         },
         ledgers: &ledgers,
         has_served: false,
+        journal_barrier: None,
         barrier: Barrier::DeviceFlush,
         now,
         seeds: [id as u64; 3],

@@ -12,6 +12,7 @@ pub(crate) mod rebuild;
 pub mod recovery;
 pub mod restored;
 pub mod set_aside;
+mod store;
 #[cfg(test)]
 mod tests;
 
@@ -27,8 +28,8 @@ use highwater_meta::{Controller, Image, METADATA_PARTITION, METADATA_TOPIC, META
 use highwater_replication::Replicator;
 use highwater_store::segment::SegmentHeaderError;
 use highwater_store::{
-    Barrier, LedgerImage, LogId, MarksLedger, PartitionKey, PartitionSpec, Quorum, RecoverError,
-    Store, StoreConfig, Superblock,
+    Barrier, LedgerImage, LogId, PartitionKey, PartitionSpec, Quorum, RecoverError, Store,
+    Superblock,
 };
 use set_aside::{Tombstones, report_moved};
 
@@ -146,6 +147,8 @@ pub struct BootFacts<'a> {
     /// A run of the node has served before.
     pub has_served: bool,
     pub barrier: Barrier,
+    /// Set if the journal is on another device.
+    pub journal_barrier: Option<Barrier>,
     pub now: Now,
     /// Fresh randomness: for the ids of topics, for those of group members, and for compaction.
     pub seeds: [u64; 3],
@@ -420,39 +423,6 @@ impl BootFacts<'_> {
         let replicator = cluster.replicator(self.now, me, recovered, start, seed);
         let member = start.map(|start| Member::first(cluster, start.is_copying));
         Some((replicator, member.unwrap_or_default()))
-    }
-
-    fn empty_store(&self, core: CoreId) -> Store {
-        let ledger = MarksLedger::new(core, self.ledgers);
-        Store::new(self.store_config(core), self.identity.cluster_id, ledger)
-    }
-
-    fn store_config(&self, core: CoreId) -> StoreConfig {
-        let config = &self.identity.config;
-        let limits = self
-            .identity
-            .client_state
-            .limits(config, self.identity.cores);
-        StoreConfig {
-            core,
-            producer_bytes: limits.producer_bytes,
-            aborted_bytes: limits.aborted_bytes,
-            tail_cache_bytes: config.tail_cache_mb << 20,
-            barrier: self.barrier,
-            ledger_lag_ms: config.ledger_lag_ms,
-            ledger_lag_bytes: config.ledger_lag_bytes,
-            barriers_in_flight_max: config.barriers_in_flight_max,
-            large_write_bytes: config.large_write_bytes,
-            journal_bytes: config.journal_bytes,
-            journal_logs_min: config.journal_logs_min,
-            journal_settle_ms: config.journal_settle_ms,
-            first_segment_bytes: config.first_segment_bytes,
-            preallocation_bytes: StoreConfig::default().preallocation_bytes
-                / self.identity.cores as u64,
-            producer_id_expiration_ms: config.producer_id_expiration_ms,
-            quarantine_ms: config.delete_retention_hours * 3_600_000,
-            retention_check_interval_ms: config.log_retention_check_interval_ms as u64,
-        }
     }
 
     fn controller(&self) -> Controller {

@@ -137,6 +137,7 @@ pub struct NodeConfig {
     pub journal_bytes: u64,
     pub journal_logs_min: usize,
     pub journal_settle_ms: u64,
+    pub journal_dir: String,
     pub accept_lost_journal: u64,
     pub large_write_bytes: usize,
     pub first_segment_bytes: u64,

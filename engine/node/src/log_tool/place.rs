@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use highwater_reactor::{DirLock, LockError, OsBootDisk, lock_for_inspection};
 use highwater_store::inspect::PartitionPlace;
+use highwater_store::journal::DIRECTORY as JOURNAL_DIRECTORY;
 
 use super::LogToolError;
 
@@ -40,6 +41,17 @@ impl Target {
                 "{path}: {error}; name a data directory or a file in one"
             ))
         })?;
+        // The journal may be behind a link that leaves the data directory.
+        let is_inside = |path: &Path| path.ancestors().any(is_data_directory);
+        let as_given = std::path::absolute(path).ok().filter(|given| {
+            let mut journals = given
+                .ancestors()
+                .take(2)
+                .filter(|it| it.ends_with(JOURNAL_DIRECTORY));
+            !is_inside(&full) && journals.any(is_inside)
+        });
+        let full = as_given.unwrap_or(full);
+
         if let Some(root) = full.ancestors().find(|it| is_data_directory(it)) {
             let lock = lock(root)?;
             return Ok(Target {

@@ -199,13 +199,22 @@ impl Store {
         encoder.finish()
     }
 
+    fn is_journal_write_through(&self) -> bool {
+        let own = self.config.journal_barrier.filter(|_| !mutant("J05"));
+        own.unwrap_or(self.config.barrier) == Barrier::WriteThrough
+    }
+
     fn issue_flight(&mut self, mut flight: Flight) {
         let ring = &self.journal.ring;
         let file = ring.file().expect("there was room in it");
         let token = token(TokenKind::Journal, flight.first_block as u32);
         let mut start = 0;
-        let is_plain =
-            self.config.barrier == Barrier::WriteThrough && (!ring.lacks_zeros || mutant("S13"));
+        let is_plain = self.is_journal_write_through() && (!ring.lacks_zeros || mutant("S13"));
+        let shares_device = self.config.journal_barrier.is_none();
+        let class = match shares_device {
+            true => WriteClass::Urgent,
+            false => WriteClass::Overwrite,
+        };
         for place in ring.places(flight.first_block..ring.used.end) {
             let len = (place.end - place.start) as usize;
             let write = DiskOperation::Write {
@@ -215,14 +224,14 @@ impl Store {
                 start,
                 len,
                 durable: !is_plain && !mutant("S70"),
-                class: WriteClass::Urgent,
+                class,
             };
             self.outbox.request(token, write);
             flight.requests_left += 1;
             start += len;
         }
         self.journal.writes.under_way.push_back(flight);
-        if self.config.barrier == Barrier::DeviceFlush {
+        if self.config.barrier == Barrier::DeviceFlush && (shares_device || mutant("J06")) {
             self.ledger_lag.note_device_flush();
         }
     }

@@ -1,0 +1,42 @@
+//! The store of a core before its logs are recovered.
+
+use highwater_base::CoreId;
+use highwater_store::{MarksLedger, Store, StoreConfig};
+
+use super::BootFacts;
+
+impl BootFacts<'_> {
+    pub(super) fn empty_store(&self, core: CoreId) -> Store {
+        let ledger = MarksLedger::new(core, self.ledgers);
+        Store::new(self.store_config(core), self.identity.cluster_id, ledger)
+    }
+
+    fn store_config(&self, core: CoreId) -> StoreConfig {
+        let config = &self.identity.config;
+        let limits = self
+            .identity
+            .client_state
+            .limits(config, self.identity.cores);
+        StoreConfig {
+            core,
+            producer_bytes: limits.producer_bytes,
+            aborted_bytes: limits.aborted_bytes,
+            tail_cache_bytes: config.tail_cache_mb << 20,
+            barrier: self.barrier,
+            journal_barrier: self.journal_barrier,
+            ledger_lag_ms: config.ledger_lag_ms,
+            ledger_lag_bytes: config.ledger_lag_bytes,
+            barriers_in_flight_max: config.barriers_in_flight_max,
+            large_write_bytes: config.large_write_bytes,
+            journal_bytes: config.journal_bytes,
+            journal_logs_min: config.journal_logs_min,
+            journal_settle_ms: config.journal_settle_ms,
+            first_segment_bytes: config.first_segment_bytes,
+            preallocation_bytes: StoreConfig::default().preallocation_bytes
+                / self.identity.cores as u64,
+            producer_id_expiration_ms: config.producer_id_expiration_ms,
+            quarantine_ms: config.delete_retention_hours * 3_600_000,
+            retention_check_interval_ms: config.log_retention_check_interval_ms as u64,
+        }
+    }
+}
