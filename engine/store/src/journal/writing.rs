@@ -31,11 +31,19 @@ const APPEND_BYTES_MAX: u64 = 128 << 10;
 const SHARED_BYTES: u64 = 256 << 10;
 /// Blocks of one write at most.
 const WRITE_BLOCKS_MAX: u64 = 128;
+/// Where no cache is flushed, writes overlap freely, so up to this many are in flight. Those beyond
+/// `barriers_in_flight_max` are short, which bounds their memory.
+const WRITE_THROUGH_FLIGHTS_MAX: usize = 8;
+const SHORT_WRITE_BLOCKS_MAX: u64 = 4;
+/// Bulk writes make way for appends up to this size. Larger ones are the full batches of bulk producers.
+const URGENT_BYTES_MAX: usize = 8 << 10;
 
 /// One write.
 #[derive(Debug)]
 pub(super) struct Flight {
     buffer: Rc<AlignedBuffer>,
+    blocks_max: u64,
+    is_urgent: bool,
     pub first_block: u64,
     pub issued_ns: u64,
     requests_left: usize,
@@ -49,7 +57,7 @@ pub(super) struct Flight {
 pub(super) struct Writes {
     /// Logs with appends for the next one.
     pub waiting: LogQueue,
-    /// Oldest first; `barriers_in_flight_max` at most.
+    /// Oldest first.
     under_way: VecDeque<Flight>,
     /// The memory of those that have ended.
     ended: Vec<Flight>,
@@ -60,16 +68,22 @@ impl Writes {
         self.under_way.front()
     }
 
-    fn begin(&mut self, now: Now, first_block: u64) -> Flight {
-        let former = self.ended.pop().map(|flight| (flight.buffer, flight.ends));
-        let (buffer, ends) = former.unzip();
+    fn begin(&mut self, now: Now, first_block: u64, blocks_max: u64) -> Flight {
+        let alike = self
+            .ended
+            .iter()
+            .rposition(|it| it.blocks_max == blocks_max);
+        let former = alike.map(|at| self.ended.swap_remove(at));
+        let (buffer, ends) = former.map(|flight| (flight.buffer, flight.ends)).unzip();
         let emptied = buffer.and_then(|mut buffer| {
             Rc::get_mut(&mut buffer)?.reset();
             Some(buffer)
         });
-        let fresh = || AlignedBuffer::pooled(WRITE_BLOCKS_MAX as usize * BLOCK_BYTES);
+        let fresh = || AlignedBuffer::pooled(blocks_max as usize * BLOCK_BYTES);
         Flight {
             buffer: emptied.unwrap_or_else(|| Rc::new(fresh())),
+            blocks_max,
+            is_urgent: false,
             first_block,
             issued_ns: now.monotonic_ns,
             requests_left: 0,
@@ -143,16 +157,34 @@ impl Store {
             }
         }
         while !self.journal.writes.waiting.is_empty()
-            && self.journal.writes.under_way.len() < self.config.barriers_in_flight_max
+            && let Some(blocks_max) = self.next_flight_blocks()
         {
             self.prepare_journal(now);
-            let mut flight = self.journal.writes.begin(now, self.journal.ring.used.end);
+            let mut flight = self
+                .journal
+                .writes
+                .begin(now, self.journal.ring.used.end, blocks_max);
             self.journal.ring.used.end = self.fill(now, &mut flight);
-            match flight.ends.is_empty() {
-                true => self.journal.writes.ended.push(flight),
-                false => self.issue_flight(flight),
+            if flight.ends.is_empty() {
+                // Logs that still wait need a longer write.
+                return self.journal.writes.ended.push(flight);
             }
+            self.issue_flight(flight);
         }
+    }
+
+    /// How many blocks the next write may have, if it may begin now.
+    fn next_flight_blocks(&self) -> Option<u64> {
+        let under_way = &self.journal.writes.under_way;
+        let long = under_way
+            .iter()
+            .filter(|it| it.blocks_max == WRITE_BLOCKS_MAX);
+        if long.count() < self.config.barriers_in_flight_max {
+            return Some(WRITE_BLOCKS_MAX);
+        }
+        let has_place =
+            under_way.len() < WRITE_THROUGH_FLIGHTS_MAX && self.is_journal_write_through();
+        has_place.then_some(SHORT_WRITE_BLOCKS_MAX)
     }
 
     /// Puts the appends of waiting logs into a write; the sequence behind it.
@@ -186,10 +218,12 @@ impl Store {
                 self.group_commit.dirty.push(log);
                 continue;
             };
-            if end > sequence + WRITE_BLOCKS_MAX {
+            if end > sequence + flight.blocks_max {
                 self.journal.writes.waiting.push(log);
                 break;
             }
+            let bytes = (state.memory_end().position - from.position) as usize;
+            flight.is_urgent |= bytes <= URGENT_BYTES_MAX && !state.is_essential;
             let first_block = encoder.sequence();
             state.entries(from).for_each(|entry| encoder.put(entry));
             flight.ends.push((log, state.memory_end()));
@@ -211,7 +245,7 @@ impl Store {
         let mut start = 0;
         let is_plain = self.is_journal_write_through() && (!ring.lacks_zeros || mutant("S13"));
         let shares_device = self.config.journal_barrier.is_none();
-        let class = match shares_device {
+        let class = match shares_device && flight.is_urgent {
             true => WriteClass::Urgent,
             false => WriteClass::Overwrite,
         };
