@@ -22,7 +22,7 @@ use crate::segment_writes::Readiness;
 use crate::shutdown::Shutdown;
 use crate::store::{Store, StoreEvent};
 use crate::tail::InFlight;
-use crate::utilization::Utilization;
+use crate::utilization::{Target, Utilization};
 use crate::{LedgerFlush, Mark};
 
 /// With so many dirty logs or fewer, each write is its own barrier.
@@ -51,6 +51,7 @@ struct Group {
     writes_in_flight: u32,
     /// When its writes were issued.
     issued_ns: u64,
+    bytes: usize,
     /// Logs whose plain writes wait for the barrier, and up to where.
     waiting: Vec<(LogId, LogEnd)>,
 }
@@ -74,6 +75,7 @@ impl GroupCommit {
             state: GroupState::Free,
             writes_in_flight: 0,
             issued_ns: 0,
+            bytes: 0,
             waiting: Vec::new(),
         };
         GroupCommit {
@@ -95,13 +97,17 @@ impl GroupCommit {
     fn end_group(&mut self, group: usize, now: Now) {
         self.groups[group].state = GroupState::Free;
         if group != SETTLING_GROUP {
-            self.note_time(now, self.groups[group].issued_ns);
+            let Group {
+                issued_ns, bytes, ..
+            } = self.groups[group];
+            self.note_time(now, issued_ns, Target::Segment, bytes);
         }
     }
 
     /// Appends are durable whose writes were issued then.
-    pub fn note_time(&mut self, now: Now, issued_ns: u64) {
-        self.utilization.note(issued_ns, now.monotonic_ns);
+    pub fn note_time(&mut self, now: Now, issued_ns: u64, target: Target, bytes: usize) {
+        self.utilization
+            .note(target, bytes, issued_ns, now.monotonic_ns);
         if self.times_ns.len() < TIMES_KEPT_MAX {
             self.times_ns
                 .push(now.monotonic_ns.saturating_sub(issued_ns));
@@ -190,6 +196,10 @@ impl Store {
         let entry = &mut self.group_commit.groups[group];
         (entry.state, entry.issued_ns) = (GroupState::Writing, now.monotonic_ns);
         entry.writes_in_flight = count as u32;
+        let writing = self.group_commit.writing.iter();
+        entry.bytes = writing
+            .map(|log| self.logs[*log].tail.next_write_bytes())
+            .sum();
         for at in 0..count {
             let log = self.group_commit.writing[at];
             self.issue_write(now, log, group as u8, count <= INDIVIDUALLY_DURABLE_MAX);

@@ -22,6 +22,7 @@ use crate::segment::Stage;
 use crate::shutdown::Shutdown;
 use crate::store::Store;
 use crate::tokens::{TokenKind, token};
+use crate::utilization::Target;
 
 /// Larger batches are written twice only while the device has bandwidth to spare.
 pub(crate) const SMALL_BATCH_BYTES_MAX: usize = 32 << 10;
@@ -300,7 +301,12 @@ impl Store {
         {
             let flight = self.journal.writes.under_way.pop_front();
             let mut flight = flight.expect("looked at just now");
-            self.group_commit.note_time(now, flight.issued_ns);
+            self.group_commit.note_time(
+                now,
+                flight.issued_ns,
+                Target::Journal,
+                flight.written_bytes,
+            );
             for (log, end) in flight.ends.drain(..) {
                 self.advance(now, log, end);
             }

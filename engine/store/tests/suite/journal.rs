@@ -150,29 +150,34 @@ fn written<'a>(world: &'a World, request: &DiskRequest) -> Option<(&'a str, usiz
 }
 
 #[test]
-fn larger_batches_are_journalled_only_on_a_mostly_idle_device() {
+fn larger_batches_are_journalled_only_while_the_device_has_bandwidth_to_spare() {
     let config = StoreConfig {
         first_segment_bytes: 32 << 20,
         ..StoreConfig::default()
     };
-    let (mut world, logs) = prepared(config, Quorum::OfOne);
-    for (idle_ms, bytes, expected) in [
-        (9, 100_000, true),
-        (0, 100_000, false),
-        (0, 30_000, true),
-        (9, 140_000, false),
+    let mut world = World::new(config);
+    let logs = [0, 1].map(|it| world.create(spec_of(it, Quorum::OfOne)));
+    for case @ (producers, bytes, write_ms, idle_ms, expected) in [
+        (1, 100_000, 1, 0, true),
+        (2, 100_000, 1, 9, true),
+        (2, 100_000, 1, 0, false),
+        (1, 100_000, 9, 0, false),
+        (2, 30_000, 9, 0, true),
+        (1, 140_000, 1, 9, false),
     ] {
         let mut is_journalled = false;
         for _ in 0..45 {
             let before = world.store.journal_figures().journalled_bytes;
-            world.append(logs[0], &Batch::of(1, bytes)).expect("room");
+            for log in &logs[..producers] {
+                world.append(*log, &Batch::of(1, bytes)).expect("room");
+            }
             world.end_turn();
-            world.pass_ms(1);
+            world.pass_ms(write_ms);
             world.settle();
             world.pass_ms(idle_ms);
             is_journalled = world.store.journal_figures().journalled_bytes > before;
         }
-        assert_eq!(is_journalled, expected, "{bytes} bytes, {idle_ms} ms idle");
+        assert_eq!(is_journalled, expected, "{case:?}");
     }
 }
 
