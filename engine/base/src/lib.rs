@@ -23,6 +23,7 @@ pub mod prng;
 pub mod record_batch;
 pub mod time;
 pub mod transaction;
+pub mod volume;
 pub mod zeros;
 
 pub use buffer::{AlignedBuffer, BufferPool, BufferSlice, SharedBuffer, SharedSlice};

@@ -2,6 +2,7 @@
 
 use highwater_base::CoreId;
 use highwater_base::allowance::NodeLimit;
+use highwater_base::volume::VolumeGauge;
 
 /// Groups of writes that may be under way at once on a core, at most.
 pub const BARRIERS_IN_FLIGHT_MAX: usize = 16;
@@ -44,6 +45,8 @@ pub struct StoreConfig {
     pub first_segment_bytes: u64,
     /// The logs share this much space for segments that are larger than all their data so far.
     pub preallocation_bytes: u64,
+    /// The space on the disk.
+    pub volume: VolumeGauge,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i64,
     /// The node's memory for producer tables.
@@ -72,6 +75,7 @@ impl Default for StoreConfig {
             journal_settle_ms: 10_000,
             first_segment_bytes: 128 << 10,
             preallocation_bytes: 256 << 20,
+            volume: VolumeGauge::default(),
             producer_id_expiration_ms: 24 * 3600 * 1000,
             retention_check_interval_ms: 5 * 60 * 1000,
             quarantine_ms: 0,

@@ -76,7 +76,9 @@ impl Store {
             false => wanted,
         };
         // What a nearly full disk still has room for is found by trying smaller files.
-        let fitting = state.room.size_to_try(wanted.min(largest));
+        let fitting = state
+            .room
+            .size_to_try(wanted.min(largest).min(self.reservable_bytes()));
         let fitting = fitting.max(self.config.first_segment_bytes.min(largest));
         let needed = block_ceil(HEADER_BLOCK_BYTES + bytes as u64);
         block_ceil(fitting).max(needed)

@@ -33,6 +33,7 @@ use crate::log_queue::LogQueue;
 use crate::logs::Logs;
 use crate::lookup::Lookups;
 use crate::outbox::Outbox;
+use crate::preallocation::Trimming;
 use crate::producer_memory::ProducerMemory;
 use crate::removals::Removals;
 use crate::repair::Repair;
@@ -89,6 +90,8 @@ pub struct Store {
 
     /// Logs that wait for room.
     pub(crate) full_disk: FullDisk,
+    /// Where the round is in which logs return reserved space.
+    pub(crate) trimming: Trimming,
     /// Where the round is that applies retention to every log.
     pub(crate) housekeeping: Housekeeping,
     /// Files that it took.
@@ -120,6 +123,7 @@ impl Store {
             group_commit: GroupCommit::new(config.barriers_in_flight_max),
             journal: Journal::new(&config),
             producer_memory: ProducerMemory::new(&config),
+            trimming: Trimming::new(&config),
             config,
             cluster_id,
             logs: Logs::default(),
@@ -283,6 +287,7 @@ impl Store {
     pub fn tick(&mut self, now: Now, disk: &mut Vec<DiskRequest>, events: &mut Vec<StoreEvent>) {
         if self.shutdown == Shutdown::Serving {
             self.retry_full_disk(now);
+            self.trim_if_due(now);
             self.retry_moves(now);
             self.drop_old_chunks(now);
             self.wake_readers(now);
@@ -316,6 +321,7 @@ impl Store {
             self.lookups.checks.deadline_ns(),
             self.lookups.readers.deadline_ns(),
             self.full_disk.deadline_ns(),
+            self.trimming.due_at_ns,
             self.dropped.deadline_ns(),
             self.quarantine.deadline_ns(),
             lag_ns,

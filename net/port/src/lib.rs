@@ -24,7 +24,8 @@ pub use connection::{
 };
 pub use frame::{Diversion, Frame, FrameVerdict};
 pub use gauges::{BoundCounts, ClassCounts, CoreCounts, CoreGauges};
-pub use machine::{MemoryLimit, VolumeGauge, VolumeSpace};
+pub use highwater_base::volume::{VolumeGauge, VolumeSpace};
+pub use machine::MemoryLimit;
 pub use memory_host::{Input, MemoryHost};
 pub use outbox::{Command, DATAGRAM_BYTES_MAX, Outbox, SendPiece};
 pub use service::{Service, UserSignal};

@@ -1,59 +1,9 @@
 //! Facts about the machine; whoever hosts a service finds them out.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-
 /// How much memory the process may take, and what limits it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemoryLimit {
     pub bytes: u64,
     /// "the memory of this machine", or the file that holds the limit.
     pub set_by: String,
-}
-
-/// The size of a volume.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct VolumeSpace {
-    pub total_bytes: u64,
-    /// What an unprivileged process may still use.
-    pub usable_bytes: u64,
-}
-
-/// What stands for "not known": no volume has so many bytes.
-const UNKNOWN: u64 = u64::MAX;
-
-/// The latest size of a volume; clones show the same one. It is unknown until somebody writes it.
-#[derive(Clone, Debug)]
-pub struct VolumeGauge(Arc<[AtomicU64; 2]>);
-
-impl Default for VolumeGauge {
-    fn default() -> VolumeGauge {
-        VolumeGauge(Arc::new([AtomicU64::new(UNKNOWN), AtomicU64::new(UNKNOWN)]))
-    }
-}
-
-impl VolumeGauge {
-    /// The latest figures, if there ever were any.
-    #[must_use]
-    pub fn read(&self) -> Option<VolumeSpace> {
-        let [total_bytes, usable_bytes] =
-            [&self.0[0], &self.0[1]].map(|at| at.load(Ordering::Relaxed));
-        let space = VolumeSpace {
-            total_bytes,
-            usable_bytes,
-        };
-        (total_bytes != UNKNOWN && usable_bytes != UNKNOWN).then_some(space)
-    }
-
-    /// Puts newer figures in their place.
-    pub fn write(&self, space: VolumeSpace) {
-        self.0[0].store(space.total_bytes, Ordering::Relaxed);
-        self.0[1].store(space.usable_bytes, Ordering::Relaxed);
-    }
-
-    /// Whether anybody else can still read what is written here.
-    #[must_use]
-    pub fn is_read(&self) -> bool {
-        Arc::strong_count(&self.0) > 1
-    }
 }

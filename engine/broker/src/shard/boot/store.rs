@@ -5,10 +5,24 @@ use highwater_store::{MarksLedger, Store, StoreConfig};
 
 use super::BootFacts;
 
+/// The journals of all cores take at most this fraction of the data's volume.
+const JOURNAL_SHARES: u64 = 8;
+const USEFUL_JOURNAL_BYTES: u64 = 1 << 20;
+
 impl BootFacts<'_> {
     pub(super) fn empty_store(&self, core: CoreId) -> Store {
         let ledger = MarksLedger::new(core, self.ledgers);
         Store::new(self.store_config(core), self.identity.cluster_id, ledger)
+    }
+
+    fn journal_bytes(&self) -> u64 {
+        let configured = self.identity.config.journal_bytes;
+        let (Some(space), None) = (self.identity.volume.read(), self.journal_barrier) else {
+            return configured;
+        };
+        // A power of two stays the same across restarts, although some filesystems report varying sizes.
+        let share = space.total_bytes / JOURNAL_SHARES / self.identity.cores as u64;
+        configured.min(1 << share.max(USEFUL_JOURNAL_BYTES).ilog2())
     }
 
     fn store_config(&self, core: CoreId) -> StoreConfig {
@@ -28,7 +42,8 @@ impl BootFacts<'_> {
             ledger_lag_bytes: config.ledger_lag_bytes,
             barriers_in_flight_max: config.barriers_in_flight_max,
             large_write_bytes: config.large_write_bytes,
-            journal_bytes: config.journal_bytes,
+            journal_bytes: self.journal_bytes(),
+            volume: self.identity.volume.clone(),
             journal_logs_min: config.journal_logs_min,
             journal_settle_ms: config.journal_settle_ms,
             first_segment_bytes: config.first_segment_bytes,
