@@ -23,6 +23,23 @@ const STEPS_PER_SHARE: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub struct Total(Arc<AtomicUsize>);
 
+impl Total {
+    /// Adds `amount` unless the total would exceed `max`. For rare changes that need an exact limit.
+    #[must_use]
+    pub fn try_add(&self, amount: usize, max: usize) -> bool {
+        let fits = self.0.fetch_add(amount, Ordering::Relaxed) + amount <= max;
+        if !fits {
+            self.subtract(amount);
+        }
+        fits
+    }
+
+    /// Takes back what [`Total::try_add`] has added.
+    pub fn subtract(&self, amount: usize) {
+        self.0.fetch_sub(amount, Ordering::Relaxed);
+    }
+}
+
 /// A limit on a [`Total`], in bytes or entries.
 #[derive(Clone, Debug)]
 pub struct NodeLimit {

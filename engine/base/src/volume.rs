@@ -16,11 +16,11 @@ const UNKNOWN: u64 = u64::MAX;
 
 /// The latest size of a volume; clones show the same one. It is unknown until somebody writes it.
 #[derive(Clone, Debug)]
-pub struct VolumeGauge(Arc<[AtomicU64; 2]>);
+pub struct VolumeGauge(Arc<[AtomicU64; 3]>);
 
 impl Default for VolumeGauge {
     fn default() -> VolumeGauge {
-        VolumeGauge(Arc::new([AtomicU64::new(UNKNOWN), AtomicU64::new(UNKNOWN)]))
+        VolumeGauge(Arc::new([UNKNOWN, UNKNOWN, 0].map(AtomicU64::new)))
     }
 }
 
@@ -41,6 +41,16 @@ impl VolumeGauge {
     pub fn write(&self, space: VolumeSpace) {
         self.0[0].store(space.total_bytes, Ordering::Relaxed);
         self.0[1].store(space.usable_bytes, Ordering::Relaxed);
+    }
+
+    /// The space that is known to be set aside for essential files, also when the volume is full.
+    #[must_use]
+    pub fn reserve_bytes(&self) -> u64 {
+        self.0[2].load(Ordering::Relaxed)
+    }
+
+    pub fn set_reserve_bytes(&self, bytes: u64) {
+        self.0[2].store(bytes, Ordering::Relaxed);
     }
 
     /// Whether anybody else can still read what is written here.

@@ -29,7 +29,7 @@ impl StoredMetadata {
             ledgers: None,
         };
         let facts = verify_node(disk, &mut stored);
-        let places = find_partitions(disk, &mut stored);
+        let places = find_partitions(disk, &facts, &mut stored);
         // A startup handles corruption outside the metadata log.
         stored.corruption = None;
         for place in places.iter().filter(|place| place.topic == METADATA_TOPIC) {

@@ -41,6 +41,16 @@ impl SimDisk {
         self.room_for(false)
     }
 
+    /// What essential files can still take when the disk is full.
+    pub fn reserve_bytes(&self) -> u64 {
+        match self.volume {
+            _ if !self.has_reserve => 0,
+            Some(_) => self.room_for(true) - self.room_for(false),
+            // Small enough for a store to reach its share of it.
+            None => 1 << 20,
+        }
+    }
+
     pub(super) fn room_for(&self, is_essential: bool) -> u64 {
         let Some(Volume {
             total_bytes,

@@ -209,6 +209,7 @@ impl Node {
 
     /// Tells the process how much of a finite disk is free.
     pub fn measure_volume(&self, disk: &SimDisk) {
+        self.gauge.set_reserve_bytes(disk.reserve_bytes());
         if let Some(volume) = disk.volume {
             self.gauge.write(VolumeSpace {
                 total_bytes: volume.total_bytes,
@@ -280,7 +281,7 @@ impl Node {
         disk: &mut SimDisk,
         prng: &mut Prng,
     ) -> Result<Vec<Shard>, Box<dyn Error>> {
-        disk.has_reserve = self.machine % 2 == 1;
+        disk.has_reserve = self.machine % 2 == 1 || self.device.0 == Barrier::DeviceFlush;
         self.measure_volume(disk);
         let cores = 1 + prng.below(self.cores_max) as usize;
         let is_configured = !self.founders.is_empty() && self.admission.is_none();

@@ -355,7 +355,9 @@ impl Store {
         header: &BatchHeader,
     ) -> Result<(), AppendError> {
         let bytes = batch.len();
-        if self.must_roll(log, now, bytes, header) {
+        if self.must_roll(log, now, bytes, header)
+            || self.logs[log].owed_file.is_some() && !self.cover_append(log, bytes)
+        {
             return self.roll(log, bytes);
         }
         let state = &self.logs[log];

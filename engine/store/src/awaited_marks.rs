@@ -100,7 +100,9 @@ impl Store {
             let Some(offset) = state.ends.pending_start() else {
                 continue;
             };
-            let is_there = offset <= state.ends.committed_on_disk().offset || mutant("S47");
+            let is_there = offset <= state.ends.committed_on_disk().offset
+                && state.has_files_before(offset)
+                || mutant("S47");
             if !is_there || state.truncation.is_some() {
                 self.awaited_marks.log_starts.push(log);
                 continue;

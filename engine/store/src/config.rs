@@ -1,7 +1,7 @@
 //! Settings of one core's store.
 
 use highwater_base::CoreId;
-use highwater_base::allowance::NodeLimit;
+use highwater_base::allowance::{NodeLimit, Total};
 use highwater_base::volume::VolumeGauge;
 
 /// Groups of writes that may be under way at once on a core, at most.
@@ -47,6 +47,8 @@ pub struct StoreConfig {
     pub preallocation_bytes: u64,
     /// The space on the disk.
     pub volume: VolumeGauge,
+    /// The space that all cores need for files of which the journals have acknowledged records.
+    pub owed_bytes: Total,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i64,
     /// The node's memory for producer tables.
@@ -76,6 +78,7 @@ impl Default for StoreConfig {
             first_segment_bytes: 128 << 10,
             preallocation_bytes: 256 << 20,
             volume: VolumeGauge::default(),
+            owed_bytes: Total::default(),
             producer_id_expiration_ms: 24 * 3600 * 1000,
             retention_check_interval_ms: 5 * 60 * 1000,
             quarantine_ms: 0,

@@ -55,9 +55,11 @@ impl Creating {
 
 impl Log {
     /// Whether its files go first, and may use the node's reserve. A truncation frees space, but only after
-    /// the appends before it are written.
+    /// the appends before it are written. An owed file holds acknowledged records.
     pub(crate) fn needs_files_now(&self) -> bool {
-        self.is_essential || self.truncation.is_some()
+        self.is_essential
+            || self.truncation.is_some()
+            || self.owed_file.as_ref().is_some_and(|it| it.needs_reserve)
     }
 }
 
@@ -72,7 +74,7 @@ impl Store {
         let state = &self.logs[log];
         if state.needs_files_now() {
             self.create_with_appends(log);
-        } else if state.ends.durable().offset > state.first_offset() {
+        } else if state.ends.settled().offset > state.first_offset() {
             self.creating.later_segments.push(log);
         } else {
             self.creating.first_segments.push(log);

@@ -110,6 +110,11 @@ impl FullDisk {
         now.reached(self.retry_at_ns)
     }
 
+    /// Whether a file has found no room so recently that the disk still counts as full.
+    pub fn was_full_lately(&self, now: Now) -> bool {
+        self.retry_at_ns > 0 && !now.reached(self.retry_at_ns + ECHO_NS)
+    }
+
     /// When the next logs try again.
     pub fn deadline_ns(&self) -> Option<u64> {
         (!self.waiting.is_empty()).then_some(self.retry_at_ns)
@@ -172,22 +177,26 @@ impl Store {
         Err(AppendError::DiskFull)
     }
 
-    /// The file of the segment at `base` could not be created, nor can those after it. What was appended
-    /// to them is not durable: in a quorum of one it is taken back. Other replicas may have it, and then
-    /// it waits for room.
+    /// The file of the segment at `base` could not be created, nor can those after it. Its appends are
+    /// taken back, unless the journal or other replicas may have them. Then they wait for room.
     pub(crate) fn segment_has_no_room(&mut self, now: Now, log: LogId, base: Offset) {
         let state = &mut self.logs[log];
-        state.room.begin_shortage(now);
-        if state.ends.quorum() == Quorum::OfOne || mutant("S37") {
+        let is_owed = state.owes(base) && !mutant("J11");
+        if !is_owed && (state.ends.quorum() == Quorum::OfOne || mutant("S37")) {
+            state.room.begin_shortage(now);
             state.room.try_smaller();
             return self.discard_from(now, log, base);
         }
+
         let segment = state.segments.at_base(base).expect("its segment exists");
         segment.file.state = FileState::Absent;
         // The next attempt is for what it holds, and no more.
         segment.file.size_bytes = block_ceil(segment.end_position);
-        self.full_disk.waiting.push(log);
         self.full_disk.retry_at_ns = now.plus_ms(RETRY_MS);
+        if !(is_owed && self.retry_owed_file(log)) {
+            self.logs[log].room.begin_shortage(now);
+            self.full_disk.waiting.push(log);
+        }
     }
 
     /// Appends from `from` on, none of them acknowledged, are taken back.
@@ -241,9 +250,9 @@ impl Store {
                 continue;
             };
             let prepared = state.segments.prepared.as_ref().map(|file| file.state);
-            if state.ends.quorum() == Quorum::OfSeveral {
+            if state.ends.quorum() == Quorum::OfSeveral || state.owed_file.is_some() {
                 // Its segment's file is made again, with what it was to hold.
-                self.group_commit.dirty.push(log);
+                self.resume_writes(log);
                 tries -= 1;
             } else if !state.room.is_short() {
                 // Its file was made meanwhile.

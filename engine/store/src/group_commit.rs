@@ -141,6 +141,12 @@ impl GroupCommit {
 }
 
 impl Store {
+    /// The writes of a log have waited for a file, and may go on: those of appends, and those that settle.
+    pub(crate) fn resume_writes(&mut self, log: LogId) {
+        self.group_commit.dirty.push(log);
+        self.settle_soon(log);
+    }
+
     /// Sends out what is dirty, as far as a group is free.
     pub(crate) fn issue_writes(&mut self, now: Now) {
         if self.shutdown == Shutdown::Failed {
@@ -179,12 +185,17 @@ impl Store {
             && let Some(log) = self.journal.settling.due.pop()
         {
             let is_due = self.logs.live(log).is_some_and(|it| it.is_to_be_settled());
-            if is_due && matches!(self.readiness(log), Readiness::Writes) {
-                self.group_commit.writing.push(log);
-                bytes += self.logs[log].tail.next_write_bytes();
+            match is_due.then(|| self.readiness(log)) {
+                Some(Readiness::Writes) => {
+                    self.group_commit.writing.push(log);
+                    bytes += self.logs[log].tail.next_write_bytes();
+                }
+                Some(Readiness::NeedsCreate) => self.await_file(log),
+                Some(Readiness::Waits) | None => {}
             }
         }
         self.issue_group(now, SETTLING_GROUP);
+        self.issue_creates();
     }
 
     /// The writes that were put together, if there are any.

@@ -45,6 +45,15 @@ impl Store {
                 || self.full_disk.knows(id)
                 || (!is_served && log.room.is_short()),
         );
+        log.require(
+            "an owed file is being made, or waits for something that leads there",
+            log.owed_file.is_none()
+                || log.operations > 0
+                || self.journal.settling.due.contains(id)
+                || self.creating.knows(id)
+                || self.full_disk.knows(id)
+                || !self.group_commit.is_idle(),
+        );
         let (settled, durable) = (log.ends.settled().offset, log.ends.durable().offset);
         let journalled = log.journalled.end().map_or(settled, |end| end.offset);
         log.require(
@@ -65,6 +74,7 @@ impl Store {
             !(is_served && log.room.is_short())
                 || self.full_disk.knows(id)
                 || log.segments.prepared.is_some()
+                || log.owed_file.is_some()
                 || (log.ends.quorum() == Quorum::OfSeveral && !log.is_quiet()),
         );
     }
@@ -146,8 +156,10 @@ impl Log {
         for segment in self.segments.iter() {
             let file = &segment.file;
             self.require(
-                "what is durable is in a file that exists",
-                file.state == FileState::Ready || durable <= segment.base_offset,
+                "what is durable is in a file that exists, or that is owed",
+                file.state == FileState::Ready
+                    || durable <= segment.base_offset
+                    || self.owes(segment.base_offset),
             );
             self.require(
                 "a segment is finalized when it is settled",

@@ -8,24 +8,30 @@
 //! puts it there before anything else looks at that file. So recovery knows nothing of the journal: what
 //! is missing of it is a hole or a torn tail, by the marks, as what is missing of a segment.
 //!
+//! An entry may also begin a segment, so that no acknowledgement waits for a file: see `owed_files`.
+//!
 //! Nothing waits for room in it. An append that it does not take goes straight into its segment.
 //!
 //! | file | what |
 //! |---|---|
 //! | `block` | its bytes |
 //! | `ring` | its file, and which blocks of that are in use |
-//! | `writing` | which appends it takes, and its writes |
+//! | `entries` | which appends it takes |
+//! | `writing` | its writes |
 //! | `settling` | when they go into their segments, and when blocks are released |
 //! | `owner` | which node and run it belongs to |
 //! | `image` | what a process that did not stop cleanly has left |
+//! | `targets` | which files that belongs in |
 //! | `replay` | how that gets into the segments |
 
 pub mod block;
+mod entries;
 mod image;
 mod owner;
 mod replay;
 mod ring;
 mod settling;
+mod targets;
 mod writing;
 
 use crate::config::StoreConfig;

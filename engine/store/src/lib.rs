@@ -38,6 +38,7 @@ mod logs;
 pub mod lookup;
 pub mod marks;
 mod outbox;
+mod owed_files;
 mod preallocation;
 pub mod producer_memory;
 pub mod producer_state;

@@ -22,8 +22,9 @@ use crate::full_disk::Room;
 use crate::generation::{Compacted, generation_directory};
 use crate::journal::Journalled;
 use crate::locate::KnownPositions;
+use crate::owed_files::OwedFile;
 use crate::producer_state::ProducerTable;
-use crate::segment::partition_directory;
+use crate::segment::{HEADER_BLOCK_BYTES, partition_directory};
 use crate::tail::{JOURNALLED_WINDOW_BYTES_MAX, Tail};
 use crate::truncate::Truncation;
 
@@ -98,6 +99,7 @@ pub(crate) struct Log {
     /// What is in memory, and on its way between memory and disk.
     pub tail: Tail,
     pub journalled: Journalled,
+    pub owed_file: Option<Box<OwedFile>>,
     /// Positions of batches that the index does not have and readers go on at.
     pub positions: KnownPositions,
     /// Idempotent producers, if there are any.
@@ -138,6 +140,7 @@ impl Log {
             segments: Segments::default(),
             tail: Tail::default(),
             journalled: Journalled::default(),
+            owed_file: None,
             positions: KnownPositions::default(),
             producers: None,
             compacted: None,
@@ -223,6 +226,30 @@ impl Log {
             },
             None => LogEnd::without_segments(offset),
         }
+    }
+
+    /// Bytes of the batches between two ends, which are near the end of the log.
+    #[inline]
+    pub fn bytes_between(&self, from: LogEnd, to: LogEnd) -> u64 {
+        if from.segment_base == to.segment_base {
+            return to.position - from.position;
+        }
+        let later = self
+            .segments
+            .iter()
+            .rev()
+            .take_while(|it| it.base_offset >= from.segment_base);
+        let bytes =
+            later
+                .filter(|it| it.base_offset <= to.segment_base)
+                .map(|segment| match segment.base_offset {
+                    base if base == from.segment_base => {
+                        segment.end_position.saturating_sub(from.position)
+                    }
+                    base if base == to.segment_base => to.position - HEADER_BLOCK_BYTES,
+                    _ => segment.data_bytes(),
+                });
+        bytes.sum()
     }
 
     /// Bytes of memory this log takes, buffers aside.

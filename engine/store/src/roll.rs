@@ -5,6 +5,7 @@
 //! absent ──first write: Create with the bytes──────────────────────> ready, final name
 //! absent ─over half full: Create prepared-n─> ready ──first durable write──> Rename to final name
 //! ```
+//! Small appends wait for none of this: the journal takes them meanwhile (`owed_files`).
 
 use highwater_base::mutants::mutant;
 use std::rc::Rc;
@@ -241,7 +242,9 @@ impl Store {
             self.room_ahead(now, log);
         } else if let Some(segment) = segments.being_prepared() {
             segment.file.state = FileState::Ready;
-            self.group_commit.dirty.push(log);
+            let base = segment.base_offset;
+            self.release_owed_file(log, base);
+            self.resume_writes(log);
         }
         // Or the segment that took it was taken back, and the file is being removed.
     }

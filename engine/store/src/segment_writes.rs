@@ -121,6 +121,7 @@ impl Store {
             group: CREATE_GROUP,
             is_done: false,
         });
+        state.journalled.note_segment_write();
         state.operations += 1;
         self.outbox.request(
             write_token(log, CREATE_GROUP),
@@ -253,8 +254,9 @@ impl Store {
                 let segment = state.segments.at_base(write.end.segment_base);
                 segment.expect("its segment exists").file.state = FileState::Ready;
                 state.room.try_larger();
-                if state.ends.quorum() == Quorum::OfSeveral {
-                    state.room.end_shortage(now);
+                let is_replicated = state.ends.quorum() == Quorum::OfSeveral;
+                if self.release_owed_file(log, write.end.segment_base) || is_replicated {
+                    self.logs[log].room.end_shortage(now);
                 }
                 self.settle(now, log, write.end);
             }

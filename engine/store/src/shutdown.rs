@@ -39,6 +39,7 @@ impl Store {
         }
         self.shutdown = Shutdown::Draining;
         self.full_disk.give_up();
+        self.hurry_owed_files();
         self.removals.remove_all(&mut self.outbox);
         self.save_scrub();
         self.issue_writes(now);

@@ -291,6 +291,7 @@ impl Store {
             self.retry_moves(now);
             self.drop_old_chunks(now);
             self.wake_readers(now);
+            self.prepare_first_journal(now);
             self.housekeep_if_due(now);
             self.evict_producers_if_due(now);
             self.step_scrub(now);

@@ -12,7 +12,7 @@ use std::sync::{PoisonError, RwLock};
 
 use crate::volume::volume_space;
 
-const NAME: &str = "reserve";
+pub(crate) const NAME: &str = "reserve";
 /// The reserve takes at most this fraction of the volume.
 const VOLUME_SHARES: u64 = 20;
 /// It grows in such steps, so that its length is what it holds when the disk fills up meanwhile.

@@ -7,13 +7,20 @@
 use std::ffi::CString;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
 use highwater_port::{VolumeGauge, VolumeSpace};
 
+use crate::reserve;
+
 /// How often the filesystem is looked at.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// A new node makes its reserve while it starts, and its first records should already count on it.
+const FIRST_INTERVAL: Duration = Duration::from_millis(10);
+/// The reserve holds no inodes, so it helps only while so many are free.
+const FREE_INODES_MIN: u64 = 4096;
 
 /// Looks at the filesystem once and starts the thread that goes on with it until nobody reads the
 /// gauge.
@@ -27,8 +34,12 @@ pub fn watch_volume(directory: &Path) -> io::Result<VolumeGauge> {
     std::thread::Builder::new()
         .name("volume-gauge".to_string())
         .spawn(move || {
+            let mut interval = FIRST_INTERVAL;
             while written.is_read() {
-                std::thread::sleep(REFRESH_INTERVAL);
+                written.set_reserve_bytes(usable_reserve(&directory).unwrap_or(0));
+                std::thread::sleep(interval);
+                interval = REFRESH_INTERVAL.min(interval * 5 / 4);
+
                 // A filesystem that fails to answer leaves the last figures.
                 if let Ok(space) = volume_space(&directory) {
                     written.write(space);
@@ -40,6 +51,29 @@ pub fn watch_volume(directory: &Path) -> io::Result<VolumeGauge> {
 
 /// Reads the figures; may block.
 pub(crate) fn volume_space(directory: &Path) -> io::Result<VolumeSpace> {
+    let found = statvfs(directory)?;
+    Ok(VolumeSpace {
+        total_bytes: found.f_blocks.saturating_mul(found.f_frsize),
+        usable_bytes: found.f_bavail.saturating_mul(found.f_frsize),
+    })
+}
+
+/// The allocated bytes of the reserve, if new files could use them.
+fn usable_reserve(directory: &Path) -> io::Result<u64> {
+    let (found, file) = (
+        statvfs(directory)?,
+        directory.join(reserve::NAME).metadata()?,
+    );
+    // A filesystem without a fixed number of inodes reports none.
+    let has_inodes = found.f_files == 0 || found.f_favail >= FREE_INODES_MIN;
+    Ok(if has_inodes {
+        file.len().min(file.blocks() * 512)
+    } else {
+        0
+    })
+}
+
+fn statvfs(directory: &Path) -> io::Result<libc::statvfs> {
     let path = CString::new(directory.as_os_str().as_bytes())?;
     let mut found = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
     // SAFETY: the path ends with a zero byte and `found` has room for the answer.
@@ -48,11 +82,7 @@ pub(crate) fn volume_space(directory: &Path) -> io::Result<VolumeSpace> {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: zeroed bytes are a valid value of this plain structure, and the call filled it.
-    let found = unsafe { found.assume_init() };
-    Ok(VolumeSpace {
-        total_bytes: found.f_blocks.saturating_mul(found.f_frsize),
-        usable_bytes: found.f_bavail.saturating_mul(found.f_frsize),
-    })
+    Ok(unsafe { found.assume_init() })
 }
 
 #[cfg(test)]

@@ -29,6 +29,8 @@ pub struct Totals {
     transactional_id_bytes: Total,
     producer_bytes: Total,
     aborted_bytes: Total,
+    /// The disk space for acknowledged records whose files do not exist yet.
+    pub owed_bytes: Total,
 }
 
 /// Each of the [`Totals`] with its configured limit.

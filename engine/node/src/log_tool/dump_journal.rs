@@ -2,8 +2,10 @@
 
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::zeros::is_zero;
-use highwater_store::inspect::{journal_block_fields, journal_entry_fields};
-use highwater_store::journal::block::{ENTRY_HEADER_BYTES, HEADER_BYTES, decode};
+use highwater_store::inspect::{
+    journal_beginning_fields, journal_block_fields, journal_entry_fields,
+};
+use highwater_store::journal::block::{Beginning, ENTRY_HEADER_BYTES, HEADER_BYTES, decode};
 
 use super::LogToolError;
 use super::dump::{Dump, disk_error};
@@ -61,7 +63,16 @@ impl Dump<'_> {
                 &block[at..],
                 &journal_entry_fields(&block[at..]),
             )?;
-            at += ENTRY_HEADER_BYTES + entry.bytes.len();
+            at += ENTRY_HEADER_BYTES;
+            if let Some(beginning) = Beginning::of(&entry) {
+                self.line(Line::new("beginning").with("topic", &*beginning.topic))?;
+                self.fields(
+                    position + at as u64,
+                    entry.bytes,
+                    &journal_beginning_fields(entry.bytes),
+                )?;
+            }
+            at += entry.bytes.len();
         }
         Ok(())
     }

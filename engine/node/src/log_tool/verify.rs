@@ -207,7 +207,7 @@ pub(super) fn run(args: &VerifyArgs, out: &mut dyn Write) -> Result<Totals, LogT
 fn verify_directory(target: &Target, listener: &mut Listener<'_>) {
     let disk: &dyn BootDisk = &target.disk;
     let facts = verify_node(disk, listener);
-    let places = find_partitions(disk, listener);
+    let places = find_partitions(disk, &facts, listener);
     let (metadata, others): (Vec<_>, Vec<_>) = places
         .iter()
         .partition(|place| place.topic == METADATA_TOPIC);
@@ -272,7 +272,7 @@ pub(super) fn topics_of(disk: &dyn BootDisk) -> Option<BTreeMap<TopicId, String>
         is_damaged: false,
     };
     let facts = verify_node(disk, &mut reader);
-    let places = find_partitions(disk, &mut reader);
+    let places = find_partitions(disk, &facts, &mut reader);
     // Damage outside the metadata log does not matter here.
     reader.is_damaged = false;
     for place in places.iter().filter(|place| place.topic == METADATA_TOPIC) {

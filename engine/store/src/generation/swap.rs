@@ -28,7 +28,10 @@ impl Store {
     /// not committed the base on its disk, or is being truncated.
     pub fn adopt_draft(&mut self, log: LogId) -> bool {
         let state = &self.logs[log];
-        let is_committed = |base| base <= state.ends.committed_on_disk().offset || mutant("K23");
+        let is_committed = |base| {
+            base <= state.ends.committed_on_disk().offset && state.has_files_before(base)
+                || mutant("K23")
+        };
         if state.truncation.is_some() || !is_committed(self.generations.drafts[&log].id.base) {
             return false;
         }

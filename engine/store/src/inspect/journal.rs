@@ -54,19 +54,58 @@ pub(super) struct AfterReplay<'a> {
     pub journal: &'a JournalImage,
 }
 
+impl AfterReplay<'_> {
+    /// The size of a file that the replay makes.
+    fn new_size(&self, path: &str) -> Option<u64> {
+        let mut files = self.journal.new_files(path);
+        files.find_map(|(new, size_bytes)| (new == path).then_some(size_bytes))
+    }
+}
+
 impl View for AfterReplay<'_> {
     fn read(&self, path: &str, offset: u64, into: &mut [u8]) -> Result<usize, DiskError> {
-        let got = self.boot.read(path, offset, into)?;
+        let got = match self.new_size(path) {
+            Some(size_bytes) => {
+                into.fill(0);
+                into.len().min(size_bytes.saturating_sub(offset) as usize)
+            }
+            None => self.boot.read(path, offset, into)?,
+        };
         self.journal.put_over(path, offset, &mut into[..got]);
         Ok(got)
     }
 
     fn list(&self, path: &str) -> Result<Vec<DirectoryEntry>, DiskError> {
-        self.boot.list(path)
+        let prefix = format!("{path}/");
+        let mut new_files = self.journal.new_files(&prefix).peekable();
+        let mut entries = match self.boot.list(path) {
+            Err(DiskError::NotFound) if new_files.peek().is_some() => Vec::new(),
+            listed => listed?,
+        };
+
+        for (file, size_bytes) in new_files {
+            let rest = &file[prefix.len()..];
+            let (name, is_directory, size_bytes) = match rest.split_once('/') {
+                Some((directory, _)) => (directory, true, 0),
+                None => (rest, false, size_bytes),
+            };
+            entries.retain(|it| it.name != name);
+            entries.push(DirectoryEntry {
+                name: name.to_owned(),
+                is_directory,
+                size_bytes,
+                modified_ms: 0,
+            });
+        }
+        entries.sort();
+        Ok(entries)
     }
 
     fn next_written(&self, path: &str, offset: u64) -> Result<u64, DiskError> {
         let journalled = self.journal.next_position(path, offset).unwrap_or(u64::MAX);
-        Ok(self.boot.next_written(path, offset)?.min(journalled))
+        match self.new_size(path) {
+            Some(_) => Ok(journalled),
+            None => Ok(self.boot.next_written(path, offset)?.min(journalled)),
+        }
     }
 }

@@ -196,6 +196,12 @@ const JOURNAL_ENTRY: Layout = &[
     ("length", Shape::Little(2)),
 ];
 
+const JOURNAL_BEGINNING: Layout = &[
+    ("cluster_id", Shape::Cluster),
+    ("prev_epoch", Shape::Little(4)),
+    ("prepared", Shape::Little(4)),
+];
+
 const FRAME: Layout = &[
     ("magic", Shape::Text(8)),
     ("crc32c", Shape::LittleHex(4)),
@@ -230,6 +236,12 @@ pub fn ledger_block_fields(bytes: &[u8]) -> Vec<Field> {
 #[must_use]
 pub fn ledger_mark_fields(bytes: &[u8]) -> Vec<Field> {
     fields(LEDGER_MARK, bytes)
+}
+
+/// The beginning of a segment in a journal, without the topic's name.
+#[must_use]
+pub fn journal_beginning_fields(bytes: &[u8]) -> Vec<Field> {
+    fields(JOURNAL_BEGINNING, bytes)
 }
 
 /// The header of a block of a journal.

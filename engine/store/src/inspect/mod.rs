@@ -34,7 +34,8 @@ pub use layout::{
     Field, batch_header_fields, frame_fields, ledger_block_fields, ledger_mark_fields,
 };
 pub use layout::{
-    journal_block_fields, journal_entry_fields, segment_header_fields, superblock_fields,
+    journal_beginning_fields, journal_block_fields, journal_entry_fields, segment_header_fields,
+    superblock_fields,
 };
 pub use node::{NodeFacts, verify_node};
 pub use partition::{PartitionVerdict, verify_partition};

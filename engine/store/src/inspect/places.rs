@@ -3,12 +3,15 @@
 use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
 use highwater_base::{Epoch, Offset, PartitionIndex, TopicId};
 
+use super::NodeFacts;
+use super::journal::AfterReplay;
 use super::{Finding, FindingKind, VerifyHost};
 use crate::checkpoint::DIRECTORY as CHECKPOINT_DIRECTORY;
 use crate::journal::DIRECTORY as JOURNAL_DIRECTORY;
 use crate::ledger::DIRECTORY as MARKS_DIRECTORY;
 use crate::log_file::LogFile;
 use crate::marks::PartitionKey;
+use crate::read_only::ReadOnly;
 use crate::segment::TOPICS_DIRECTORY;
 use crate::superblock::PATH as SUPERBLOCK;
 
@@ -154,7 +157,13 @@ pub(super) fn list(
 
 /// Every partition below `topics/`, the metadata log first; what lies between them and is not ours
 /// is told.
-pub fn find_partitions(boot: &dyn BootDisk, host: &mut dyn VerifyHost) -> Vec<PartitionPlace> {
+pub fn find_partitions(
+    boot: &dyn BootDisk,
+    facts: &NodeFacts,
+    host: &mut dyn VerifyHost,
+) -> Vec<PartitionPlace> {
+    let journal = &facts.journal;
+    let boot = &ReadOnly(AfterReplay { boot, journal });
     let mut places = Vec::new();
     descend(boot, TOPICS_DIRECTORY, &mut places, host);
     places.sort_by_key(|place| {

@@ -4,10 +4,12 @@
 //! Every block begins with a header, so that no record's value is ever taken for one, and damage costs no
 //! more than the block that it is in. An append that does not fit goes on as an entry of the next block.
 
+use std::rc::Rc;
+
 use highwater_base::buffer::costs::count_copied;
 use highwater_base::crc::crc32c;
 use highwater_base::limits::BLOCK_BYTES;
-use highwater_base::{AlignedBuffer, CoreId, Epoch, Offset, PartitionIndex, TopicId};
+use highwater_base::{AlignedBuffer, ClusterId, CoreId, Epoch, Offset, PartitionIndex, TopicId};
 
 use crate::marks::{PartitionKey, take};
 
@@ -41,12 +43,49 @@ pub struct SegmentName {
     pub epoch: Epoch,
 }
 
-/// Bytes that belong at a position of a segment's file. They need not be whole batches.
+/// Bytes that belong at a position of a segment's file. They need not be whole batches. At position 0 they
+/// are a [`Beginning`] instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry<'a> {
     pub segment: SegmentName,
     pub position: u32,
     pub bytes: &'a [u8],
+}
+
+/// What a replay needs to make the header and the file of a segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Beginning {
+    pub cluster_id: ClusterId,
+    pub prev_epoch: Epoch,
+    /// The number in its name, if the file was prepared ahead.
+    pub prepared: Option<u32>,
+    pub topic: Rc<str>,
+}
+
+impl Beginning {
+    const TOPIC_AT: usize = 24;
+    const TOPIC_BYTES_MAX: usize = 249;
+    const NOT_PREPARED: u32 = u32::MAX;
+    pub(super) const BYTES_MAX: usize = Beginning::TOPIC_AT + Beginning::TOPIC_BYTES_MAX;
+
+    /// `None` for another kind of entry, and for a topic that could not name a directory.
+    #[must_use]
+    pub fn of(entry: &Entry<'_>) -> Option<Beginning> {
+        let (head, topic) = entry.bytes.split_at_checked(Beginning::TOPIC_AT)?;
+        let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-".contains(byte);
+        let is_valid = entry.position == 0
+            && topic.len() <= Beginning::TOPIC_BYTES_MAX
+            && topic.iter().all(is_allowed)
+            && !matches!(topic, b"" | b"." | b"..");
+
+        let prepared = u32::from_le_bytes(take(head, 20));
+        is_valid.then(|| Beginning {
+            cluster_id: ClusterId(take(head, 0)),
+            prev_epoch: Epoch(u32::from_le_bytes(take(head, 16))),
+            prepared: (prepared != Beginning::NOT_PREPARED).then_some(prepared),
+            topic: String::from_utf8_lossy(topic).into(),
+        })
+    }
 }
 
 /// Puts entries into the blocks of one write.
@@ -99,6 +138,26 @@ impl<'a> Encoder<'a> {
             entry.position += bytes.len() as u32;
             entry.bytes = rest;
         }
+    }
+
+    /// A beginning stays within one block, so it takes up to twice its size.
+    pub fn put_beginning(&mut self, segment: SegmentName, beginning: &Beginning) {
+        let mut bytes = [0; Beginning::BYTES_MAX];
+        let bytes = &mut bytes[..Beginning::TOPIC_AT + beginning.topic.len()];
+        let prepared = beginning.prepared.unwrap_or(Beginning::NOT_PREPARED);
+        bytes[0..16].copy_from_slice(&beginning.cluster_id.0);
+        bytes[16..20].copy_from_slice(&beginning.prev_epoch.0.to_le_bytes());
+        bytes[20..24].copy_from_slice(&prepared.to_le_bytes());
+        bytes[Beginning::TOPIC_AT..].copy_from_slice(beginning.topic.as_bytes());
+
+        if self.filled + ENTRY_HEADER_BYTES + bytes.len() > BLOCK_BYTES {
+            self.end_block();
+        }
+        self.put(Entry {
+            segment,
+            position: 0,
+            bytes,
+        });
     }
 
     /// Ends the last block; the sequence behind it.
@@ -228,6 +287,46 @@ mod tests {
                 }
             }
             assert!(read == bytes, "seed {seed}");
+        }
+    }
+
+    fn beginning_after(filler_bytes: usize, topic: &str) -> (Beginning, Option<Beginning>) {
+        let beginning = Beginning {
+            cluster_id: ClusterId([3; 16]),
+            prev_epoch: Epoch(5),
+            prepared: filler_bytes.is_multiple_of(2).then_some(8),
+            topic: topic.into(),
+        };
+        let mut out = AlignedBuffer::with_capacity(2 * BLOCK_BYTES);
+        let mut encoder = Encoder::new(&mut out, FIRST);
+        encoder.put(Entry {
+            segment: SEGMENT,
+            position: 4096,
+            bytes: &vec![b'a'; filler_bytes],
+        });
+        let end = encoder.end_with(2 * Beginning::BYTES_MAX, 1);
+        encoder.put_beginning(SEGMENT, &beginning);
+        assert!(encoder.finish() <= end);
+
+        let blocks = out.slice(0, out.filled()).chunks(BLOCK_BYTES);
+        let mut entries = blocks.flat_map(|it| decode(it).expect("it is whole").1);
+        (beginning, entries.find_map(|it| Beginning::of(&it)))
+    }
+
+    #[test]
+    fn a_beginning_is_read_from_any_place_in_a_block() {
+        let mut prng = Prng::new(1);
+        for filler_bytes in 0..BLOCK_BYTES {
+            let topic = "t".repeat(1 + prng.below(249) as usize);
+            let (put, read) = beginning_after(filler_bytes, &topic);
+            assert_eq!(read, Some(put), "after {filler_bytes} bytes");
+        }
+    }
+
+    #[test]
+    fn a_beginning_cannot_name_another_directory() {
+        for topic in ["", ".", "..", "../marks", "a/b", "a\0"] {
+            assert_eq!(beginning_after(0, topic).1, None, "{topic:?}");
         }
     }
 

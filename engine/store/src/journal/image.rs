@@ -6,19 +6,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use highwater_base::TopicId;
 use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
 
 use super::DIRECTORY;
-use super::block::{SegmentName, decode};
+use super::block::{Beginning, SegmentName, decode};
 use super::owner::{Owner, is_needed};
+use super::targets::{Target, Targets};
 use crate::batch_scan::BatchScan;
-use crate::log_file::LogFile;
-use crate::segment::{
-    HEADER_BLOCK_BYTES, SegmentHeader, TOPICS_DIRECTORY, block_floor, partition_directory,
-};
+use crate::segment::HEADER_BLOCK_BYTES;
 use crate::{LedgerImage, Superblock};
 
 /// A journal that cannot be replayed.
@@ -72,11 +69,19 @@ impl Patches {
     }
 }
 
+/// What the journals have for one segment.
+#[derive(Debug, Default)]
+pub(super) struct Found {
+    /// Set if its file may not have been made or written yet.
+    pub beginning: Option<Beginning>,
+    pub patches: Patches,
+}
+
 /// See the module.
 #[derive(Debug, Default)]
 pub struct JournalImage {
-    /// By the path of the segment, with its size.
-    pub(super) files: BTreeMap<String, (u64, Patches)>,
+    /// By the path of the segment.
+    pub(super) files: BTreeMap<String, Target>,
     /// Journals that lack blocks of which later ones say that they were durable, and how many.
     pub damaged: Vec<(String, u64)>,
 }
@@ -117,14 +122,9 @@ impl JournalImage {
         if segments.is_empty() {
             return Ok(image);
         }
-        let topics = topic_names(boot)?;
-        for (segment, patches) in segments {
-            // What is not there was deleted, or is missed by recovery.
-            if let Some(topic) = topics.get(&segment.key.topic_id)
-                && let Some((path, size_bytes)) = find_file(boot, topic, segment)?
-            {
-                image.files.insert(path, (size_bytes, patches));
-            }
+        let mut targets = Targets::new(boot)?;
+        for (segment, found) in segments {
+            image.files.extend(targets.choose(segment, found)?);
         }
         Ok(image)
     }
@@ -135,20 +135,39 @@ impl JournalImage {
         let all = self
             .files
             .values()
-            .flat_map(|(_, patches)| patches.0.values());
-        (self.files.len(), all.map(|bytes| bytes.len() as u64).sum())
+            .flat_map(|target| target.patches.0.range(HEADER_BLOCK_BYTES..));
+        (
+            self.files.len(),
+            all.map(|(_, bytes)| bytes.len() as u64).sum(),
+        )
+    }
+
+    /// The files that the replay makes, and their sizes, as far as their paths begin with `prefix`.
+    pub(crate) fn new_files(&self, prefix: &str) -> impl Iterator<Item = (&str, u64)> {
+        self.files
+            .range(prefix.to_owned()..)
+            .take_while(move |(path, _)| path.starts_with(prefix))
+            .filter(|(_, target)| target.is_new)
+            .map(|(path, target)| (path.as_str(), target.size_bytes))
     }
 
     /// Makes what was read at `start` of a file what it is after the replay.
     pub(crate) fn put_over(&self, path: &str, start: u64, read: &mut [u8]) {
-        if let Some((_, patches)) = self.files.get(path) {
-            patches.put_over(start, read);
+        if let Some(target) = self.files.get(path) {
+            target.patches.put_over(start, read);
         }
     }
 
     /// The first position of a file from `start` on that it has something for.
     pub(crate) fn next_position(&self, path: &str, start: u64) -> Option<u64> {
-        Some(self.files.get(path)?.1.within(start..u64::MAX).next()?.0)
+        Some(
+            self.files
+                .get(path)?
+                .patches
+                .within(start..u64::MAX)
+                .next()?
+                .0,
+        )
     }
 }
 
@@ -158,7 +177,7 @@ fn read_entries(
     file: &mut BatchScan<'_>,
     ledgers: &LedgerImage,
     run: u64,
-    segments: &mut BTreeMap<SegmentName, Patches>,
+    segments: &mut BTreeMap<SegmentName, Found>,
 ) -> Result<u64, DiskError> {
     let (mut blocks, mut released, mut completed) = (BTreeMap::new(), 0, 0);
     for position in (0..file.end()).step_by(BLOCK_BYTES) {
@@ -171,13 +190,19 @@ fn read_entries(
         }
     }
     let blocks = blocks.split_off(if mutant("S73") { &0 } else { &released });
-    for position in blocks.values() {
+    let mut whole_upto = released.max(completed);
+    for (sequence, position) in &blocks {
+        whole_upto += u64::from(*sequence == whole_upto);
         let entries = decode(file.raw(boot, *position, BLOCK_BYTES)?);
         for entry in entries.into_iter().flat_map(|(_, entries)| entries) {
-            let position = u64::from(entry.position);
+            let (found, position) = (
+                segments.entry(entry.segment).or_default(),
+                u64::from(entry.position),
+            );
             if position >= HEADER_BLOCK_BYTES {
-                let patches = segments.entry(entry.segment).or_default();
-                patches.0.insert(position, entry.bytes.to_vec());
+                found.patches.0.insert(position, entry.bytes.to_vec());
+            } else if may_begin(entry.segment, ledgers, *sequence < whole_upto) {
+                found.beginning = Beginning::of(&entry);
             }
         }
     }
@@ -186,47 +211,14 @@ fn read_entries(
         .saturating_sub(blocks.range(..completed).count() as u64))
 }
 
-fn topic_names(boot: &dyn BootDisk) -> Result<BTreeMap<TopicId, String>, JournalError> {
-    let mut names = BTreeMap::new();
-    for topic in list(boot, TOPICS_DIRECTORY)?
-        .iter()
-        .filter(|it| it.is_directory)
-    {
-        let ids = list(boot, &format!("{TOPICS_DIRECTORY}/{}", topic.name))?;
-        let ids = ids.iter().filter_map(|id| TopicId::parse(&id.name));
-        names.extend(ids.map(|id| (id, topic.name.clone())));
-    }
-    Ok(names)
-}
+/// Whether a replay may make the file of a segment. `is_whole` says that no torn write precedes its entry.
+fn may_begin(segment: SegmentName, ledgers: &LedgerImage, is_whole: bool) -> bool {
+    let (marks, base) = (ledgers.get(&segment.key), segment.base_offset);
 
-/// The file of a segment and its size, under its final name or the one it was made ready under. A header
-/// block that can be read has the last word.
-fn find_file(
-    boot: &dyn BootDisk,
-    topic: &str,
-    segment: SegmentName,
-) -> Result<Option<(String, u64)>, JournalError> {
-    let SegmentName {
-        key,
-        base_offset,
-        epoch,
-    } = segment;
-    let directory = partition_directory(topic, key.topic_id, key.partition);
-    for entry in list(boot, &directory)?.iter().filter(|it| !it.is_directory) {
-        let name = LogFile::parse(&entry.name);
-        let is_named = name == Some(LogFile::Segment(base_offset, epoch));
-        if !is_named && !matches!(name, Some(LogFile::Prepared(_))) {
-            continue;
-        }
-        let path = format!("{directory}/{}", entry.name);
-        let mut file = BatchScan::new(&path, HEADER_BLOCK_BYTES);
-        let header = SegmentHeader::decode(file.raw(boot, 0, BLOCK_BYTES).map_err(at(&path))?);
-        let says = header.map(|it| (it.topic_id, it.partition, it.base_offset, it.epoch));
-        if says.map_or(is_named, |it| {
-            it == (key.topic_id, key.partition, base_offset, epoch)
-        }) {
-            return Ok(Some((path, block_floor(entry.size_bytes))));
-        }
-    }
-    Ok(None)
+    // A log starts within a segment only once that has its file. So a missing one has been deleted.
+    let had_file = marks
+        .is_some_and(|it| it.log_start > base || it.generation.is_some_and(|id| id.base > base));
+    // After a torn write it was never acknowledged, and the segment before it may lack its end.
+    let may_be_acknowledged = is_whole || marks.is_some_and(|it| it.persisted_end > base);
+    (!had_file || mutant("J07")) && (may_be_acknowledged || mutant("J08"))
 }

@@ -11,6 +11,7 @@ use highwater_base::limits::BLOCK_BYTES;
 
 use super::image::{JournalError, JournalImage, Patches, at};
 use super::owner::{Owner, remove_files_from};
+use super::targets::Target;
 use crate::LedgerImage;
 use crate::damage::is_damage;
 use crate::segment::{block_ceil, block_floor};
@@ -33,7 +34,17 @@ pub struct Replayed {
 pub fn replay(boot: &mut dyn BootDisk, ledgers: &LedgerImage) -> Result<Replayed, JournalError> {
     let image = JournalImage::read(boot, ledgers)?;
     let mut mended = Vec::new();
-    for (path, (size_bytes, patches)) in &image.files {
+    for (path, target) in &image.files {
+        let Target {
+            size_bytes,
+            is_new,
+            patches,
+        } = target;
+        if *is_new {
+            boot.remove(path).map_err(at(path))?;
+            boot.create_zeroed(path, *size_bytes).map_err(at(path))?;
+        }
+
         let mut differing = 0;
         for blocks in touched_blocks(patches, *size_bytes) {
             differing += rewrite(boot, path, blocks, patches).map_err(at(path))?;

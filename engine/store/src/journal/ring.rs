@@ -134,6 +134,19 @@ impl Store {
         Ok(())
     }
 
+    /// Makes the file once the core has a log, so that its first record finds a journal.
+    pub(crate) fn prepare_first_journal(&mut self, now: Now) {
+        let ring = &self.journal.ring;
+        let is_first = ring.blocks > 0 && ring.state == State::Absent { again_at_ns: 0 };
+        if is_first
+            && self.config.journal_logs_min == 1
+            && self.logs.id_count() > 0
+            && !self.is_space_low()
+        {
+            self.prepare_journal(now);
+        }
+    }
+
     /// Makes the file, or zeroes on, if that is due.
     pub(super) fn prepare_journal(&mut self, now: Now) {
         let ring = &mut self.journal.ring;

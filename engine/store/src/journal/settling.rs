@@ -1,6 +1,6 @@
 //! What is only in the journal stays in its log's tail until it is *settled*: durable in its segment.
 //!
-//! A log is settled when a window of it is full, after `journal_settle_ms`,
+//! A log is settled when a window of it is full, when it begins a segment, after `journal_settle_ms`,
 //! when the journal fills up, and when somebody needs its file or its memory. Any write into a segment
 //! takes along all that is in front of it, and so does the same.
 //!
@@ -161,6 +161,8 @@ impl Settling {
         };
         if end.offset <= state.ends.settled().offset {
             (state.journalled.end, state.journalled.wanted) = (None, Offset::ZERO);
+            // The creation of a file may have been under way before the entry.
+            state.journalled.open_hold = None;
             self.logs -= 1;
         } else if state.is_to_be_settled() {
             self.due.push(log);
@@ -171,7 +173,7 @@ impl Settling {
     fn count(&mut self, state: &mut Log) {
         let (unsettled_bytes, pinned_bytes) = match state.journalled.end {
             Some(end) => (
-                end.position - state.ends.settled().position,
+                state.bytes_between(state.ends.settled(), end),
                 state.unsettled_capacity(),
             ),
             None => (0, 0),

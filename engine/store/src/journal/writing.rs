@@ -1,4 +1,4 @@
-//! Which appends the journal takes, and the writes that make them durable.
+//! The writes of the journal.
 //!
 //! It takes the small appends of a turn when `journal_logs_min` logs are dirty, or have something in it. An
 //! entry begins where its log is durable or where the log's last entry ends, and writes count in the order
@@ -12,13 +12,12 @@ use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
 use highwater_base::{AlignedBuffer, Now};
 
-use super::block::{Encoder, Entry, Header, SegmentName};
+use super::block::{Encoder, Header};
 use super::ring::path_of;
 use crate::config::Barrier;
-use crate::log::{Log, LogEnd, LogId};
+use crate::log::{LogEnd, LogId};
 use crate::log_queue::LogQueue;
 use crate::outbox::SHORT_WRITE;
-use crate::segment::Stage;
 use crate::shutdown::Shutdown;
 use crate::store::Store;
 use crate::tokens::{TokenKind, token};
@@ -26,8 +25,6 @@ use crate::utilization::Target;
 
 /// Larger batches are written twice only while the device has bandwidth to spare.
 pub(crate) const SMALL_BATCH_BYTES_MAX: usize = 32 << 10;
-/// A log with more to write amortizes the filesystem's commit by itself.
-const APPEND_BYTES_MAX: u64 = 128 << 10;
 /// On a busy device, logs with more than one small batch's worth divide this much among them.
 const SHARED_BYTES: u64 = 256 << 10;
 /// Blocks of one write at most.
@@ -94,43 +91,6 @@ impl Writes {
     }
 }
 
-impl Log {
-    /// Where the log's next entry would begin, if its appends are fit for one. Their segment has a durable
-    /// batch already: its file is there, with all the room that they need, and says whose it is.
-    fn journal_from(&self, share: Option<u64>) -> Option<LogEnd> {
-        let (active, durable) = (self.segments.last()?, self.ends.durable());
-        let from = self.journalled.end().unwrap_or(durable);
-        let bytes = || active.end_position - from.position;
-        let is_fit = self.has_unissued_appends()
-            && active.stage == Stage::Active
-            && (from.segment_base == active.base_offset && from.offset > active.base_offset)
-            && bytes() <= APPEND_BYTES_MAX
-            && share.is_none_or(|it| bytes() <= it && self.tail.large_batch_end <= from.offset)
-            && self.holes.is_empty()
-            && self.tail.loading.is_none();
-        is_fit.then_some(from)
-    }
-
-    /// The entries of all that lies behind `from`.
-    fn entries(&self, from: LogEnd) -> impl Iterator<Item = Entry<'_>> {
-        let active = self.segments.last().expect("the appends are in it");
-        let segment = SegmentName {
-            key: self.key,
-            base_offset: active.base_offset,
-            epoch: active.epoch,
-        };
-        self.tail.behind(from.offset).map(move |tail| {
-            let position = from.position.max(tail.first_position);
-            let at = (position - tail.file_start) as usize;
-            Entry {
-                segment,
-                position: position as u32,
-                bytes: tail.buffer.slice(at, tail.buffer.filled() - at),
-            }
-        })
-    }
-}
-
 impl Store {
     /// The most that one log may put into the next write; `None` while the device has bandwidth to spare.
     fn journal_share(&self) -> Option<u64> {
@@ -151,7 +111,7 @@ impl Store {
             let share = self.journal_share();
             for _ in 0..dirty {
                 let log = self.group_commit.dirty.pop().expect("counted just now");
-                match self.logs[log].journal_from(share) {
+                match self.logs[log].appends_to_journal(share) {
                     Some(_) => self.journal.writes.waiting.push(log),
                     None => self.group_commit.dirty.push(log),
                 }
@@ -209,13 +169,12 @@ impl Store {
             let Some(state) = self.logs.live(log) else {
                 continue;
             };
-            let settling = &mut self.journal.settling;
-            let fitting = state.journal_from(share).and_then(|from| {
-                let bytes = (state.memory_end().position - from.position) as usize;
-                let end = encoder.end_with(bytes, state.tail.behind(from.offset).len());
-                (end <= limit && settling.has_memory_for(state)).then_some((from, end))
+            let fitting = state.appends_to_journal(share).and_then(|appends| {
+                let end = state.journal_end_with(appends, &encoder);
+                (end <= limit && self.journal.settling.has_memory_for(state))
+                    .then_some((appends, end))
             });
-            let Some((from, end)) = fitting else {
+            let Some((appends, end)) = fitting else {
                 self.group_commit.dirty.push(log);
                 continue;
             };
@@ -223,12 +182,24 @@ impl Store {
                 self.journal.writes.waiting.push(log);
                 break;
             }
-            let bytes = (state.memory_end().position - from.position) as usize;
-            flight.is_urgent |= bytes <= URGENT_BYTES_MAX && !state.is_essential;
-            let first_block = encoder.sequence();
-            state.entries(from).for_each(|entry| encoder.put(entry));
+            if appends.lacks_file && !self.owe_file(now, log) {
+                self.group_commit.dirty.push(log);
+                continue;
+            }
+
+            let (state, first_block) = (&mut self.logs[log], encoder.sequence());
+            state.put_entries(appends, &mut encoder);
+            flight.is_urgent |= appends.bytes <= URGENT_BYTES_MAX && !state.is_essential;
             flight.ends.push((log, state.memory_end()));
-            settling.note_journalled(now, (log, state), first_block..encoder.sequence() + 1);
+            let blocks = first_block..encoder.sequence() + 1;
+            self.journal
+                .settling
+                .note_journalled(now, (log, state), blocks);
+
+            if appends.begins_segment {
+                // The sooner it has a file, the sooner its part of the reserve is free again.
+                self.settle_soon(log);
+            }
             self.prepare_ahead(now, log);
         }
         encoder.finish()

@@ -203,8 +203,9 @@ fn an_input_output_error_of_a_write_of_records_is_fatal() {
 /// What is on disk behind a write that was cut short is not known: it is never gone on with.
 #[test]
 fn a_short_write_is_fatal() {
-    for of_the_ledger in [false, true] {
-        let mut world = World::new(test_config());
+    let direct = crate::support::without_journal;
+    for (config, of_the_ledger) in [(test_config(), false), (direct(), false), (direct(), true)] {
+        let mut world = World::new(config);
         let logs: Vec<_> = (0..8)
             .map(|at| {
                 let spec = spec(at, LogConfig::default());

@@ -159,6 +159,11 @@ fn open_store(
     image.begin_run(owner.run);
     owner.claim(disk, 1).map_err(failed)?;
     let ledger = MarksLedger::create(disk, config.core, &image, |_| true)?;
+    // A new process owes nothing.
+    let config = StoreConfig {
+        owed_bytes: Default::default(),
+        ..config
+    };
     let mut store = Store::new(config, CLUSTER, ledger);
     store.open_journal(disk).map_err(failed)?;
     Ok((store, image))

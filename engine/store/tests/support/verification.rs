@@ -57,7 +57,7 @@ pub fn verify(disk: &dyn BootDisk) -> (Found, Vec<PartitionVerdict>) {
     let mut found = Found::default();
     let facts = verify_node(disk, &mut found);
     let mut verdicts = Vec::new();
-    for place in find_partitions(disk, &mut found) {
+    for place in find_partitions(disk, &facts, &mut found) {
         let verdict = verify_partition(disk, &place, &facts, &mut found);
         facts.compare_checkpoint(
             place.key.expect("in a data directory"),

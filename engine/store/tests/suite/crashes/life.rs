@@ -55,6 +55,11 @@ impl Life {
         };
         let mut world = World::new(config.clone());
         world.disk.media.device = device;
+        // A reserve that the store counts on may also turn out to be missing.
+        config
+            .volume
+            .set_reserve_bytes([0, 128 << 10, 32 << 20][prng.below(3) as usize]);
+        world.disk.has_reserve = prng.chance(2, 3);
         let count = 1 + prng.below(5) as i32;
         let partitions = (0..count)
             .map(|number| {

@@ -1,0 +1,175 @@
+//! The journal's files: their owner, their use by the next run, and a device of their own.
+
+use highwater_base::disk::{BootDisk, DiskOperation};
+use highwater_base::{ClusterId, DiskId, NodeId, Offset};
+use highwater_store::journal::{self, Mismatch, Owner};
+use highwater_store::{Barrier, LedgerImage, LogConfig, LogId, StoreConfig, Superblock};
+
+use crate::support::disk::{Keep, SimDisk};
+use crate::support::{Batch, CLUSTER, World, spec};
+
+fn config() -> StoreConfig {
+    StoreConfig {
+        journal_bytes: 4 << 20,
+        ..StoreConfig::default()
+    }
+}
+
+/// Appends records one at a time, and returns how many bytes were zeroed meanwhile.
+fn produce(world: &mut World, log: LogId, count: usize) -> u64 {
+    let mut zeros = 0;
+    for _ in 0..count {
+        world.append(log, &Batch::of(1, 10)).expect("room");
+        world.end_turn();
+        while let Some(request) = world.pending.first() {
+            if let DiskOperation::Zero { len, .. } = request.operation {
+                zeros += len;
+            }
+            world.execute(0);
+        }
+    }
+    zeros
+}
+
+/// A log with three records, and a journal of which 2 MiB are zeroed.
+fn warm(config: StoreConfig) -> (World, LogId) {
+    let mut world = World::new(config);
+    let log = world.create(spec(0, LogConfig::default()));
+    assert_eq!(produce(&mut world, log, 3), 2 << 20);
+    (world, log)
+}
+
+fn durable_writes(world: &World) -> Vec<bool> {
+    let writes = world.pending.iter().filter_map(|it| match it.operation {
+        DiskOperation::Write { durable, .. } => Some(durable),
+        _ => None,
+    });
+    writes.collect()
+}
+
+#[test]
+fn each_block_is_zeroed_once_until_the_size_changes() {
+    let (mut world, _) = warm(config());
+    for (run, (journal_mib, zeroed_mib)) in (0..).zip([(4, 2), (4, 0), (3, 3), (3, 0)]) {
+        let config = StoreConfig {
+            journal_bytes: journal_mib << 20,
+            ..config()
+        };
+        let image = world.restart(config, Keep::Nothing);
+        let (log, report) = world
+            .recover(&image, spec(0, LogConfig::default()))
+            .expect("it recovers");
+        assert_eq!(report.end, Offset(3 + 300 * run));
+        assert_eq!(produce(&mut world, log, 300), zeroed_mib << 20, "run {run}");
+    }
+}
+
+#[test]
+fn a_claim_voids_the_blocks_before_any_ledger_does() {
+    let (World { mut disk, .. }, _) = warm(config());
+    let ledgers = LedgerImage::read(&disk).expect("readable");
+    let replayed = |disk: &mut SimDisk| journal::replay(disk, &ledgers).expect("writable").segments;
+    assert_eq!(replayed(&mut disk), 1);
+
+    let mut owner = Owner::read(&disk).expect("readable").expect("claimed");
+    owner.run += 1;
+    owner.claim(&mut disk, 1).expect("writable");
+    assert_eq!(replayed(&mut disk), 0);
+}
+
+#[test]
+fn only_the_own_journal_of_the_last_run_is_accepted() {
+    let disk = &mut SimDisk::default();
+    let mut superblock =
+        Superblock::format(disk, CLUSTER, NodeId(1), DiskId([5; 16])).expect("room");
+    let mut ledgers = LedgerImage::read(disk).expect("readable");
+    let run = journal::begin_run(disk, &mut superblock, &mut ledgers, 1).expect("room");
+    superblock.mark_serving(disk, run, 1).expect("room");
+
+    let own = Owner::read(disk).expect("readable").expect("claimed");
+    let other_node = Owner {
+        node_id: NodeId(2),
+        ..own
+    };
+    let other_cluster = Owner {
+        cluster_id: ClusterId([9; 16]),
+        ..own
+    };
+    for is_clean in [false, true] {
+        let lost = if is_clean {
+            Ok(())
+        } else {
+            Err(Mismatch::Lost { run })
+        };
+        let stored = Superblock::open(disk).expect("readable");
+        for (owner, expected) in [
+            (Some(own), Ok(())),
+            (None, lost),
+            (
+                Some(Owner {
+                    run: run - 1,
+                    ..own
+                }),
+                lost,
+            ),
+            (
+                Some(Owner { run: 99, ..own }),
+                Err(Mismatch::Newer { run: 99 }),
+            ),
+            (Some(other_node), Err(Mismatch::Foreign(other_node))),
+            (Some(other_cluster), Err(Mismatch::Foreign(other_cluster))),
+        ] {
+            assert_eq!(
+                journal::check_owner(owner, &stored, &ledgers),
+                expected,
+                "{owner:?}"
+            );
+        }
+
+        // Earlier releases read these bytes as one number, and know those up to 4.
+        let mut format = [0; 4];
+        disk.read("superblock", 4, &mut format).expect("readable");
+        assert_eq!(u32::from_le_bytes(format) <= 4, is_clean);
+        superblock.mark_clean(disk).expect("room");
+    }
+}
+
+#[test]
+fn the_journals_own_device_decides_how_it_is_written() {
+    use Barrier::{DeviceFlush, WriteThrough};
+    for (barrier, own, expected) in [
+        (WriteThrough, None, vec![false; 8]),
+        (WriteThrough, Some(DeviceFlush), vec![true; 2]),
+        (DeviceFlush, Some(WriteThrough), vec![false; 8]),
+    ] {
+        let (mut world, log) = warm(StoreConfig {
+            barrier,
+            journal_barrier: own,
+            ..config()
+        });
+        for _ in 0..10 {
+            world.append(log, &Batch::of(1, 10)).expect("room");
+            world.end_turn();
+        }
+        assert_eq!(durable_writes(&world), expected, "{barrier:?}, {own:?}");
+    }
+}
+
+#[test]
+fn a_flush_of_another_device_does_not_confirm_the_marks() {
+    for journal_barrier in [None, Some(Barrier::DeviceFlush)] {
+        let (mut world, log) = warm(StoreConfig {
+            journal_barrier,
+            ..config()
+        });
+        world.pass_ms(config().ledger_lag_ms);
+        world.settle();
+        produce(&mut world, log, 1);
+
+        world.pass_ms(config().ledger_lag_ms);
+        assert_eq!(
+            durable_writes(&world).contains(&true),
+            journal_barrier.is_some()
+        );
+    }
+}
