@@ -17,6 +17,7 @@
 
 mod control_plane;
 mod disputes;
+mod early_leads;
 mod effect;
 mod generations;
 mod gossip;

@@ -89,6 +89,7 @@ impl Replicator {
             Some(link) => local.versions.insert(peer, link.version),
             None => local.versions.remove(&peer),
         };
+        local.early_leads.forget(peer);
         local.sweep.link_changed(peer);
         if local.control.is_none() && reached != local.reaches(node) {
             step.effects.push_back(if reached {

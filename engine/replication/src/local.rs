@@ -7,12 +7,13 @@ use crate::Replicas;
 use crate::generations::Generations;
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, LookupMap, NodeId};
-use highwater_consensus::{Incarnation, Partition};
+use highwater_consensus::{Incarnation, Message, Partition};
 use highwater_links::{Identity, Peer, Process};
 use highwater_membership::{Fence, Report};
 use highwater_store::{LogId, StoreEvent};
 
 use crate::disputes::Disputes;
+use crate::early_leads::EarlyLeads;
 use crate::effect::{Mail, Step};
 use crate::producer_repair::ProducerRepairs;
 use crate::receiving::LogLimit;
@@ -47,6 +48,7 @@ pub(crate) struct Local {
     /// The protocol version of the link to each of them.
     pub versions: BTreeMap<Peer, u16>,
     pub sweep: Sweep,
+    pub early_leads: EarlyLeads,
     /// Replicas that a reassignment adds.
     pub arriving: BTreeSet<LogId>,
     pub log_limit: LogLimit,
@@ -89,6 +91,7 @@ impl Local {
             replicas: Replicas::with_window(tuning.window_bytes),
             sweep: Sweep::new(tuning.logs_per_turn),
             arriving: BTreeSet::new(),
+            early_leads: EarlyLeads::default(),
             member: None,
             logs: LookupMap::default(),
             opened: Vec::new(),
@@ -294,6 +297,13 @@ impl Local {
             };
             self.replicas
                 .assign(step.now, step.store, log, assignment, &mut self.out);
+
+            if let Some((sender, lead)) =
+                self.early_leads
+                    .take_due(step.now, partition, assignment.version)
+            {
+                self.message(step, sender, partition, Message::Lead(lead));
+            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! Frames from other nodes: each entry goes to the part of this core that it is for.
 //!
-//! An entry about a partition that is not here is ignored: its leader asks again until it is.
+//! An entry about a partition that is not here is ignored, except for `early_leads`.
 
 use std::sync::Arc;
 
@@ -44,9 +44,9 @@ impl LogLimit {
 
 /// Who has sent a frame.
 #[derive(Clone, Copy, Debug)]
-struct Sender {
-    peer: Peer,
-    process: Process,
+pub(crate) struct Sender {
+    pub peer: Peer,
+    pub process: Process,
 }
 
 impl Sender {
@@ -255,7 +255,7 @@ impl Local {
         Ok(())
     }
 
-    fn message<M>(
+    pub(crate) fn message<M>(
         &mut self,
         step: &mut Step<'_, M>,
         sender: Sender,
@@ -267,7 +267,21 @@ impl Local {
                 let from = sender.as_voter();
                 control.receive_replica(step.now, step.store, from, message, &mut self.out);
             }
-        } else if let Some((from, log)) = self.replica_for(step, sender, partition) {
+            return;
+        }
+
+        let replica = self.replica_for(step, sender, partition);
+        if let Message::Lead(lead) = &message
+            && (replica.is_none()
+                || step
+                    .cluster
+                    .partition(partition)
+                    .is_none_or(|it| it.version < lead.version))
+        {
+            self.early_leads.keep(step.now, partition, sender, lead);
+        }
+
+        if let Some((from, log)) = replica {
             let out = &mut self.out;
             let exports = || self.versions.get(&sender.peer) >= Some(&version::PRODUCER_STATE);
             match message {
@@ -405,6 +419,7 @@ impl Local {
         sender: Sender,
         partition: Partition,
     ) -> Option<(Incarnation, LogId)> {
+        self.early_leads.remove(partition);
         let from = member_of(step, sender.peer.node, sender.process)?;
         Some((from, self.replica_of(step, partition)?))
     }
