@@ -59,3 +59,5 @@ pub const ROLES: u16 = 5;
 
 /// Bucket format 2, checkpoints, claims, attached topics and retention floors.
 pub const ARCHIVE: u16 = 6;
+/// Both ends of a link narrow their windows while small appends use it.
+pub const NARROW_WINDOWS: u16 = 6;

@@ -156,10 +156,16 @@ impl Replicator {
                 .for_each(|link| link.frame().answer(question));
         }
         if let Some((node, receipt)) = requests.receipt {
-            self.links
-                .on(connection)
-                .into_iter()
-                .for_each(|link| link.confirm(receipt));
+            // An earlier release narrows no window, so its receipts queue behind its own bulk.
+            if let Some(link) = self.links.on(connection)
+                && let Some(delivery) = link.confirm(step.now, receipt)
+                && link.version >= version::NARROW_WINDOWS
+            {
+                self.local
+                    .replicas
+                    .windows
+                    .delivered(step.now, node, delivery);
+            }
             self.update_window(node);
         }
         if let Some((node, is_detached)) = requests.detached {

@@ -6,6 +6,7 @@
 pub(crate) mod batches;
 mod catch_up;
 mod invariants;
+mod narrow_window;
 mod receiving;
 mod reset;
 mod sending;

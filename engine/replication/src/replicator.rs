@@ -454,6 +454,15 @@ impl Replicator {
     pub fn send_frames<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
         self.publish_in_sync(step);
         self.links.flush(step.now, step.out);
+
+        // Only a receipt opens a window, and a narrow one can fill before any link has asked for one.
+        for node in self.local.replicas.windows.with_lines() {
+            if self.links.backlog(node).since_ns.is_none()
+                && let Some(link) = self.links.to_any(node)
+            {
+                link.request_receipt(step.now, step.out);
+            }
+        }
     }
 
     /// Whether this is core 0.

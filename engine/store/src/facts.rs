@@ -89,6 +89,13 @@ impl Store {
         self.segments(log).map(|segment| segment.data_bytes).sum()
     }
 
+    /// Bytes of the batches behind the high-water mark.
+    #[must_use]
+    pub fn uncommitted_bytes(&self, log: LogId) -> usize {
+        let state = &self.logs[log];
+        state.bytes_between(state.ends.committed(), state.memory_end()) as usize
+    }
+
     /// Bytes of batches from an offset on, to within one interval of the index.
     #[must_use]
     pub fn bytes_from(&self, log: LogId, from: Offset) -> u64 {

@@ -232,7 +232,7 @@ impl Log {
     #[inline]
     pub fn bytes_between(&self, from: LogEnd, to: LogEnd) -> u64 {
         if from.segment_base == to.segment_base {
-            return to.position - from.position;
+            return to.position.saturating_sub(from.position);
         }
         let later = self
             .segments

@@ -33,5 +33,5 @@ mod link;
 mod links;
 mod redial;
 
-pub use link::{Backlog, Link, RECEIPT};
+pub use link::{Backlog, Delivery, Link, RECEIPT};
 pub use links::{Event, Identity, Links, Peer, Process, Received, Shortage};

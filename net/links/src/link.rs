@@ -15,7 +15,7 @@ const FRAME_BYTES_ENOUGH: usize = 1 << 20;
 /// Where there is nothing to say, an empty frame says this often that this end is there.
 const IDLE_MS: u64 = 100;
 /// After this many bytes the other end is asked for a receipt.
-const RECEIPT_BYTES: u64 = 256 << 10;
+const RECEIPT_BYTES: u64 = 128 << 10;
 /// Marks a question as a request for a receipt. The other bits count the bytes sent.
 pub const RECEIPT: u64 = 1 << 63;
 
@@ -25,6 +25,15 @@ pub struct Backlog {
     pub bytes: usize,
     /// When the oldest open receipt was requested.
     pub since_ns: Option<u64>,
+}
+
+/// What a receipt has confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Delivery {
+    pub bytes: usize,
+    pub took_ns: u64,
+    /// No earlier receipt was open when it was requested, so it has met no queue of this link's making.
+    pub was_alone: bool,
 }
 
 /// See the module.
@@ -48,6 +57,7 @@ pub struct Link {
     pub(crate) timeout_ns: u64,
     sent_bytes: u64,
     confirmed_bytes: u64,
+    confirmed_ns: u64,
     /// Open receipts, oldest first: the bytes sent before each, and its time.
     receipts: VecDeque<(u64, u64)>,
 }
@@ -72,6 +82,7 @@ impl Link {
             timeout_ns: 0,
             sent_bytes: 0,
             confirmed_bytes: 0,
+            confirmed_ns: 0,
             receipts: VecDeque::new(),
         }
     }
@@ -200,13 +211,25 @@ impl Link {
     }
 
     /// The other end has answered a question with [`RECEIPT`].
-    pub fn confirm(&mut self, receipt: u64) {
-        while let Some((bytes, _)) = self.receipts.front().copied()
+    pub fn confirm(&mut self, now: Now, receipt: u64) -> Option<Delivery> {
+        let (bytes_before, mut delivery) = (self.confirmed_bytes, None);
+        while let Some((bytes, requested_ns)) = self.receipts.front().copied()
             && bytes <= receipt & !RECEIPT
         {
             self.receipts.pop_front();
-            self.confirmed_bytes = bytes;
+            delivery = Some(Delivery {
+                bytes: (bytes - bytes_before) as usize,
+                took_ns: now.monotonic_ns.saturating_sub(requested_ns),
+                was_alone: self.confirmed_ns <= requested_ns,
+            });
+            (self.confirmed_bytes, self.confirmed_ns) = (bytes, now.monotonic_ns);
         }
+        delivery
+    }
+
+    /// Sends what is there and asks for a receipt, however little it is.
+    pub fn request_receipt<M>(&mut self, now: Now, out: &mut Outbox<M>) {
+        self.send_with_receipt_from(0, now, out);
     }
 
     /// It leaves out the bytes after the last request for a receipt.
@@ -244,8 +267,12 @@ impl Link {
     }
 
     fn send<M>(&mut self, now: Now, out: &mut Outbox<M>) {
+        self.send_with_receipt_from(RECEIPT_BYTES, now, out);
+    }
+
+    fn send_with_receipt_from<M>(&mut self, bytes_min: u64, now: Now, out: &mut Outbox<M>) {
         self.sent_bytes += self.frame.bytes() as u64;
-        if self.sent_bytes - self.requested_bytes() >= RECEIPT_BYTES {
+        if self.sent_bytes - self.requested_bytes() >= bytes_min {
             self.frame.ask(RECEIPT | self.sent_bytes);
             self.receipts.push_back((self.sent_bytes, now.monotonic_ns));
         }

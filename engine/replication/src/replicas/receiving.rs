@@ -61,6 +61,9 @@ impl Replicas {
         mut batches: Batches<'_>,
         out: &mut Outbox,
     ) -> Result<(), CorruptBatch> {
+        self.windows
+            .note_append(now, batches.leader.node, batches.bytes.len());
+
         let takes_reports = batches.first.is_some() && !mutant("P40");
         let Err(error) = self.append_all(now, store, log, &mut batches, out) else {
             return Ok(());

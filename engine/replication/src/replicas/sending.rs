@@ -36,7 +36,7 @@ impl Replicas {
     /// Whether a piece of a generation may go to a node now. If so, it counts against the throttle.
     pub(crate) fn admit_piece(&mut self, now: Now, stream: (LogId, NodeId), bytes: usize) -> bool {
         let counts = self.replica(stream.0).is_some_and(|it| it.counts(stream.1));
-        let is_admitted = self.windows.allow(stream)
+        let is_admitted = self.windows.allow_requested(stream.1)
             && (counts || self.throttle.allow(now, stream, bytes).is_some());
         if is_admitted && !counts {
             self.throttle.sent(now, stream, bytes);
@@ -82,7 +82,7 @@ impl Replicas {
         let (stream, counts) = ((log, to), replica.counts(to));
         let catches_up = next < store.committed_end(log);
         if next >= store.log_end(log)
-            || !self.windows.allow(stream)
+            || !self.windows.allow_log(now, stream, store, catches_up)
             || catches_up && !self.catch_up.allow(stream)
         {
             return false;
