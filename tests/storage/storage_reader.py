@@ -9,6 +9,7 @@ clean stop.
 import base64
 import itertools
 import json
+import struct
 import sys
 import zlib
 from dataclasses import dataclass, field
@@ -90,6 +91,7 @@ class Directory:
         self.blocks = {}  # core -> {(generation, index): (header, marks, bytes)}
         self.marks = {}  # (topic id, partition) -> Marks
         self.journalled = {}  # (topic id, partition, base offset) -> [(position, bytes)]
+        self.begun = {}  # path -> header block of a segment that begins in a journal
         self.segments = {}  # directory of a partition -> [Segment]
         self.topics = {}  # topic id -> its name and how many partitions it has, by the metadata log
         self.checkpoints = []
@@ -110,9 +112,11 @@ class Directory:
         for path in first:
             self.read_file(path)
         self.read_marks()
-        for path in paths:
-            if path not in first:
-                self.read_file(path)
+        journals = [path for path in paths if path.startswith("journal/")]
+        for path in journals:
+            self.read_file(path)
+        for path in sorted({*paths, *self.begun} - {*first, *journals}):
+            self.read_file(path)
         self.compare()
         return self
 
@@ -136,7 +140,9 @@ class Directory:
         if kind is None:
             raise Difference(f"{path}: the document has no such path")
         self.files[kind] = self.files.get(kind, 0) + 1
-        data = (self.root / path).read_bytes()
+        data = (self.root / path).read_bytes() if (self.root / path).exists() else b""
+        if path in self.begun:
+            data = self.begun[path] + data[BLOCK:]
         content = Content(self.document, self.replayed(data) if kind == "segment" else data, path)
         getattr(self, f"read_{kind.replace(' ', '_')}")(content, parts)
         self.fields[path] = content.finish()
@@ -202,9 +208,13 @@ class Directory:
             same = known[2] == content.data[start : start + BLOCK]
             content.check(same, start, "the other copy of this block says something else")
 
+    def read_journal_owner(self, content, parts):
+        content.check(not content.data, 0, "an owner is empty")
+        found, known = (int(parts["node"]), int(parts["run"]), parts["cluster"]), self.superblock
+        owner = known["node_id"], known["served_run"], id_text(known["cluster_id"])
+        content.check(found == owner, 0, f"the superblock has {owner}")
+
     def read_journal(self, content, parts):
-        """Its name comes before those of the segments."""
-        content.check(not self.is_clean, 0, "a journal after a clean stop")
         core, run, entries = int(parts["core"]), self.superblock["served_run"], []
         ledger = [header for header, _, _ in self.blocks[core].values() if header["run"] == run]
         released = max(header["journal_released"] for header in ledger)
@@ -213,19 +223,43 @@ class Directory:
                 content.note(start, start + BLOCK, "unused")
                 continue
             header, at = content.read("journal block header", start, start + BLOCK)
-            place = header["core"], header["run"], header["sequence"] * BLOCK % len(content.data)
-            content.check(place == (core, run, start), start, f"a block of {place}")
-            released = max(released, header["released"])
+            place = header["core"], header["sequence"] * BLOCK % len(content.data)
+            content.check(place == (core, start), start, f"a block of {place}")
+            content.check(header["run"] <= run, start, f"a block of run {header['run']}")
             while at < start + header["filled"]:
                 entry, begins = content.read("journal entry header", at)
                 at = begins + entry["length"]
-                content.note(begins, at, "batches")
-                entries.append((header["sequence"], entry, content.data[begins:at]))
+                if entry["position"] == 0:
+                    beginning, begins = content.read("journal beginning", begins)
+                    entry |= beginning
+                content.note(begins, at, "batches" if entry["position"] else "topic")
+                if header["run"] == run:
+                    released = max(released, header["released"])
+                    entries.append((header["sequence"], entry, content.data[begins:at]))
             content.zeros(at, start + BLOCK, "unused")
         for sequence, entry, data in entries:
-            if sequence >= released:
+            if sequence < released:
+                continue
+            content.check(not self.is_clean, 0, "a block counts after a clean stop")
+            if entry["position"] == 0:
+                self.begin_segment(entry, data.decode())
+            else:
                 segment = entry["topic_id"], entry["partition"], entry["base_offset"]
                 self.journalled.setdefault(segment, []).append((entry["position"], data))
+
+    def begin_segment(self, entry, topic):
+        key, base = (id_text(entry["topic_id"]), entry["partition"]), entry["base_offset"]
+        if key in self.marks and self.marks[key].start > base:
+            return
+        log = f"topics/{topic}/{key[0]}/{key[1]}"
+        path = f"{log}/prepared-{entry['prepared']}.log"
+        if not (self.root / path).exists():
+            path = f"{log}/{base:020}-{entry['epoch']}.log"
+
+        names = "cluster_id", "topic_id", "partition", "epoch", "base_offset", "prev_epoch"
+        values = [entry[name] for name in names]
+        header = struct.pack("<8sI16s16siIqIq4020x", b"HWSEGMNT", 1, *values, base)
+        self.begun[path] = header + struct.pack("<I", crc32c(header))
 
     def replayed(self, data):
         """A segment with what the journals have for it."""
@@ -235,8 +269,9 @@ class Directory:
         segment = header["topic_id"], header["partition"], header["base_offset"]
         data = bytearray(data)
         for position, some in self.journalled.get(segment, []):
+            data = data.ljust(position, b"\0")
             data[position : position + len(some)] = some
-        return bytes(data)
+        return bytes(data) + bytes(-len(data) % BLOCK)
 
     def read_marks(self):
         """Each core's newest generation with a whole snapshot; of a partition, who is furthest."""

@@ -7,6 +7,7 @@ a binary without a journal, such as that of 0ba8123, the ways from it and back t
 
 import os
 import random
+import re
 import shutil
 import time
 
@@ -109,7 +110,7 @@ def test_damage_is_a_hole_and_another_number_of_cores_is_none(args, directory):
     for name, damage in {"nothing": None, **DAMAGES}.items():
         data_dir = shutil.copytree(base, directory / name)
         if damage:
-            damage(max(data_dir.glob("journal/*")), rng)
+            damage(max(data_dir.glob("journal/core-*")), rng)
         told = commands.log_verify(args.binary, data_dir).told
         lost = sum(hole["to"] - hole["from"] for one in told for hole in one.get("holes", []))
         with running(args, data_dir, cores=1) as broker:
@@ -117,6 +118,58 @@ def test_damage_is_a_hole_and_another_number_of_cores_is_none(args, directory):
         print(f"    {name}: {refused} of {end * PARTITIONS} records are refused")
         assert refused == lost, f"log verify has missed {lost}"
         assert damage or not refused
+
+
+def test_a_missing_journal_stops_the_node_and_loses_nothing(args, directory):
+    data_dir, own, moved = directory / "data", directory / "own", directory / "moved"
+    refused_start(args.binary, data_dir, "journal_dir", "mount", sets=[f"journal_dir={own}"])
+    own.mkdir()
+    with running(args, data_dir, sets=[*SETS, f"journal_dir={own}"]) as broker:
+        begin(broker)
+    end = kill_with_journal(args, data_dir)
+    assert "entry" in commands.output(args.binary, "log", "dump", data_dir / "journal")
+
+    own.rename(moved)
+    refused_start(args.binary, data_dir, own, "mount")
+    own.mkdir()
+    said = refused_start(args.binary, data_dir, own, "missing")
+    assert "journal-mismatch" in str(commands.log_verify(args.binary, data_dir).told)
+
+    without = shutil.copytree(data_dir, directory / "without")
+    refused_start(args.binary, without, "missing", sets=["accept_lost_journal=1"])
+    with running(args, without, sets=re.findall(r"accept_lost_journal=\d+", said)) as broker:
+        assert count_refused(broker, end) > 0
+    with running(args, data_dir, sets=[*SETS, f"journal_dir={moved}"]) as broker:
+        assert count_refused(broker, end) == 0
+
+
+def test_no_other_node_and_no_copy_takes_a_journal(args, directory):
+    data_dir, own = directory / "data", directory / "own"
+    own.mkdir()
+    sets = [*SETS, f"journal_dir={own}"]
+    with running(args, data_dir, sets=sets) as broker:
+        begin(broker)
+        refused_start(args.binary, directory / "other", "another process", sets=sets)
+    backup = shutil.copytree(data_dir, directory / "backup", symlinks=True)
+    end = kill_with_journal(args, data_dir)
+
+    refused_start(args.binary, directory / "other", "belongs to node 1 of cluster", sets=sets)
+    refused_start(args.binary, backup, "newer than the superblock")
+    with running(args, data_dir, sets=sets) as broker:
+        assert count_refused(broker, end) == 0
+
+
+def test_the_journal_moves_only_after_a_clean_stop(args, directory):
+    data_dir, own = directory / "data", directory / "own"
+    own.mkdir()
+    with running(args, data_dir, sets=SETS) as broker:
+        begin(broker)
+    end = kill_with_journal(args, data_dir)
+
+    for has_moved in (False, True):
+        with running(args, data_dir, sets=[*SETS, f"journal_dir={own}"]) as broker:
+            assert count_refused(broker, end) == 0
+        assert any(own.iterdir()) == has_moved
 
 
 @pytest.mark.full
@@ -127,7 +180,7 @@ def test_a_version_without_journal_opens_what_was_stopped_cleanly(args, data_dir
         begin(broker)
         broker.kill()
     end = kill_with_journal(args, data_dir)
-    refused_start(old, data_dir, "format version 2")
+    refused_start(old, data_dir, "format version 131074")
     for binary in (args.binary, old, args.binary):
         with Highwater(binary, data_dir) as broker:
             assert count_refused(broker, end) == 0

@@ -1,5 +1,6 @@
 """Small records beside bulk, on a drive in slow motion."""
 
+import contextlib
 import time
 from collections import Counter
 from pathlib import Path
@@ -7,8 +8,9 @@ from statistics import median, quantiles
 
 import pytest
 
-from kit import kafka
+from kit import commands, kafka
 from kit.checks import running
+from kit.records import record_batch
 from kit.waiting import until
 from suite import needs
 from tail.producers import producing
@@ -37,10 +39,16 @@ def live(broker):
 
 @pytest.fixture(params=["ext4", "xfs"])
 def node(args, directory, request):
+    with warm_node(args, directory, request.param) as broker_and_drive:
+        yield broker_and_drive
+
+
+@contextlib.contextmanager
+def warm_node(args, directory, filesystem, *sets):
     """A broker whose journal is zeroed and whose partitions have files, and its drive."""
     with (
-        slow_volume(directory, request.param) as (volume, drive),
-        running(args, volume / "data", cores=1, sets=["scrub_mb_per_second=0"]) as broker,
+        slow_volume(directory, filesystem) as (volume, drive),
+        running(args, volume / "data", cores=1, sets=["scrub_mb_per_second=0", *sets]) as broker,
     ):
         with broker.connect() as connection:
             kafka.create_topic(connection, "live")
@@ -69,6 +77,45 @@ def test_a_small_record_takes_one_step(node):
     with live(broker) as latencies:
         wait_for(latencies, 40)
     assert 1 <= median(latencies) / STEP_S < 1.4
+
+
+def test_no_record_waits_for_a_file(node):
+    broker, drive = node
+    with broker.connect(100) as connection:
+        kafka.create_topic(connection, "one")
+        kafka.create_topic(connection, "many", 64)
+        drive.delay_s = STEP_S
+
+        def steps(topic, partitions, value_bytes):
+            sent = dict.fromkeys(range(partitions), record_batch([b"x" * value_bytes]))
+            began = time.monotonic()
+            assert not any(kafka.produce_errors(connection, topic, sent).values())
+            return (time.monotonic() - began) / STEP_S
+
+        assert max(steps("one", 1, 8000) for _ in range(100)) < 3, "a first record, and two rolls"
+        commands.output(broker.binary, "topic", "delete", "bulk", "--yes", address=broker.address)
+        assert steps("many", 64, 100) < 3
+
+
+@pytest.mark.parametrize(("producers", "value_bytes"), [(16, 100), (1, 40_000), (1, 128_000)])
+def test_a_drive_with_bandwidth_to_spare_takes_one_step(node, producers, value_bytes):
+    broker, drive = node
+    drive.delay_s = STEP_S
+    with producing(broker, "bulk", value_bytes, producers, 0.002) as latencies:
+        wait_for(latencies, 100 * producers)
+    assert median(latencies) / STEP_S < 1.15
+
+
+def test_a_journal_on_its_own_drive_waits_for_no_bulk(args, directory):
+    (other := directory / "other").mkdir()
+    with (
+        slow_volume(other, "ext4") as (volume, journal_drive),
+        warm_node(args, directory, "ext4", f"journal_dir={volume}") as (broker, drive),
+    ):
+        journal_drive.delay_s = STEP_S
+        with live(broker) as latencies:
+            assert bulk_share(broker, drive) >= 0.9
+    assert quantiles(latencies, n=10)[-1] / STEP_S <= 1.2
 
 
 def test_a_shard_does_not_sleep_in_the_filesystem(node):

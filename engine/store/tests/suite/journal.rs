@@ -43,7 +43,7 @@ fn prepared(config: StoreConfig, quorum: Quorum) -> (World, Vec<LogId>) {
     let logs: Vec<LogId> = (0..LOGS)
         .map(|it| world.create(spec_of(it, quorum)))
         .collect();
-    rounds(&mut world, &logs, 2);
+    rounds(&mut world, &logs.repeat(2), 1);
     (world, logs)
 }
 
@@ -189,7 +189,6 @@ fn a_write_through_device_gets_plain_writes_only_into_zeroed_blocks() {
             ..StoreConfig::default()
         });
         let logs = [world.create(spec_of(0, Quorum::OfOne))];
-        rounds(&mut world, &logs, 1);
         append_to_all(&mut world, &logs);
         while !matches!(
             world.pending[..],
@@ -339,7 +338,8 @@ fn a_full_disk_stops_neither_settling_nor_logs_that_get_no_journal() {
     let logs: Vec<LogId> = (0..LOGS)
         .map(|it| world.create(spec_of(it, Quorum::OfOne)))
         .collect();
-    rounds(&mut world, &logs, 1);
+    // One log at a time does not want a journal.
+    logs.chunks(1).for_each(|log| rounds(&mut world, log, 1));
     world.disk.full = true;
     rounds(&mut world, &logs, 3);
     assert_eq!(world.store.settled_end(logs[0]), Offset(4));

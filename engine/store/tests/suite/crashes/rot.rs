@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use highwater_base::Offset;
-use highwater_base::disk::DiskOperation;
+use highwater_base::disk::{BootDisk, DiskOperation};
 use highwater_base::record_batch::HEADER_BYTES;
 use highwater_store::{LedgerImage, PartitionKey, ReadError, RecoveryReport};
 
@@ -83,6 +83,7 @@ impl Life {
         let marks = LedgerImage::read(&self.world.disk).expect("readable");
         // Or the journal would mend it.
         highwater_store::journal::replay(&mut self.world.disk, &marks).expect("the disk is well");
+        self.world.disk.remove("journal").expect("the disk is well");
         let durable = self.durable_mark(&marks, at);
         let start = self.partitions[at].log_start_asked;
         // Only what recovery scans: whole segments below the mark are for readers to check.
