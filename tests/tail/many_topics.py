@@ -23,3 +23,8 @@ def resources(names: list[str]) -> list[messages.Message]:
 def send(connection: Connection, api: str, version: int, /, **request: object) -> None:
     schema = messages.SCHEMAS[api]
     connection.send(schema.key, version, schema.body(version, request))
+
+
+def call(connection: Connection, api: str, version: int, /, **request: object) -> None:
+    """Makes a request that has to succeed."""
+    assert not messages.errors(messages.call(connection, api, version, **request))

@@ -67,6 +67,21 @@ def test_describing_all_topics_makes_no_long_turn(node, api, clients):
         assert 0 < longest_ms(describe) <= TURN_MS_MAX
 
 
+def test_listing_all_offsets_makes_no_long_turn(node):
+    broker, longest_ms = node
+    latest = [
+        {"partition_index": it, "current_leader_epoch": -1, "timestamp": -1}
+        for it in range(many_topics.PARTITIONS)
+    ]
+    with broker.connect() as connection:
+        topics = [{"name": it, "partitions": latest} for it in many_topics.create(connection, 2000)]
+
+        def list_offsets(_):
+            many_topics.call(connection, "ListOffsets", 6, topics=topics)
+
+        assert 0 < longest_ms(list_offsets) <= TURN_MS_MAX
+
+
 def test_metrics_of_many_topics_make_no_long_turn(node):
     broker, longest_ms = node
     with broker.connect() as connection:

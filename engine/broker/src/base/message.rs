@@ -90,6 +90,8 @@ pub enum Message {
     Unpack,
     /// From this same core: the next slice of a long response may be encoded.
     LongResponse,
+    /// From this same core: the replies to the queries of such a slice.
+    SliceReplies(Box<(Request, Vec<QueryResult>)>),
     /// From this same core, through another thread: the verdict on a password or a token.
     Verified(Box<crate::base::caller::Verified>),
     /// What the sender has charged to quotas: buckets and nanoseconds.

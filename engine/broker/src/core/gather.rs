@@ -35,6 +35,12 @@ impl<R> Replies<R> {
         replies.map(|reply| reply.as_ref().expect("all replies are in"))
     }
 
+    /// The same by value.
+    pub fn into_vec(self) -> Vec<R> {
+        let replies = self.replies.into_iter();
+        replies.map(|it| it.expect("all replies are in")).collect()
+    }
+
     /// Converts each reply.
     pub fn map<T>(self, convert: fn(R) -> T) -> Replies<T> {
         Replies {

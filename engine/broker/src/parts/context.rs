@@ -7,7 +7,7 @@ use highwater_store::LogId;
 
 use crate::base::log_facts::{LogFacts, Tenant};
 use crate::base::message::{Message, QueryResult};
-use crate::base::request::HeldRequest;
+use crate::base::request::{HeldRequest, Request};
 use crate::core::gather::Replies;
 use crate::core::{Core, Encoder};
 use crate::parts::coordinators::{Coordinators, Listed};
@@ -15,7 +15,8 @@ use crate::parts::fetch::FetchContext;
 use crate::parts::fetch::table::Fetches;
 use crate::parts::host::requests::{Ask, ClientRequest, Route};
 use crate::parts::host::{Event, HostContext, LogEvent};
-use crate::parts::long_responses::LongResponses;
+use crate::parts::long_responses::partitions::{PartitionRows, QueriedPartition, QueriedTopic};
+use crate::parts::long_responses::{LongResponses, Rows};
 use crate::parts::produce::Produces;
 use crate::parts::query::{Queries, TopicQuery};
 use crate::parts::queues::Queues;
@@ -105,6 +106,25 @@ impl Context<'_> {
     ) {
         self.queries
             .gather(self.core, self.policies, held, encode, parts, self.out);
+    }
+
+    /// Queries partitions and responds with their rows, in slices if they are many.
+    pub fn query_partitions(
+        &mut self,
+        request: Request,
+        topics: Vec<QueriedTopic<impl QueriedPartition>>,
+    ) {
+        let mut rows = PartitionRows::new(topics);
+        if let Some(bytes) = rows.long_bytes() {
+            return self
+                .long_responses
+                .begin(self.core, request, Box::new(rows), bytes, self.out);
+        }
+
+        let parts = rows.next_queries(self.core, &request);
+        let (held, finish) = (HeldRequest::bare(request), rows.into_finish());
+        self.queries
+            .gather_for(self.core, self.policies, held, finish, parts, self.out);
     }
 
     /// Sends each part of a request to the coordinator of its key.

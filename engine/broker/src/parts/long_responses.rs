@@ -2,6 +2,10 @@
 //!
 //! Each row is encoded at one moment, but two rows may show different moments between the request and its
 //! response. Holding the image instead would let any client delay a failover.
+//!
+//! A slice may first query partitions. Its response then waits for their replies, and the others go on.
+
+pub mod partitions;
 
 use std::collections::VecDeque;
 
@@ -11,15 +15,28 @@ use highwater_wire::array::Element;
 use highwater_wire::writer::put_array_length;
 
 use crate::base::connection::Answer;
-use crate::base::message::Message;
-use crate::base::request::Request;
+use crate::base::message::{Message, QueryResult};
+use crate::base::request::{HeldRequest, Request};
 use crate::base::request_order::State;
+use crate::core::gather::Finish;
 use crate::core::{Core, Encoded};
+use crate::parts::query::{Queries, TopicQuery};
+use crate::policies::Policies;
 
 /// The rows of a response that are still to be encoded.
 pub trait Rows {
+    /// The queries whose replies the next slice needs. Called once before each slice.
+    fn next_queries(&mut self, _: &Core, _: &Request) -> Vec<TopicQuery> {
+        Vec::new()
+    }
+
     /// Encodes the next rows, for about a quarter of a millisecond.
-    fn encode_slice(&mut self, core: &Core, request: &Request) -> Result<Slice, EncodeError>;
+    fn encode_slice(
+        &mut self,
+        core: &Core,
+        request: &Request,
+        replies: &[QueryResult],
+    ) -> Result<Slice, EncodeError>;
 
     fn is_empty(&self) -> bool;
 
@@ -34,6 +51,7 @@ pub trait Rows {
 }
 
 /// Some encoded rows.
+#[derive(Default)]
 pub struct Slice {
     rows: usize,
     bytes: Vec<u8>,
@@ -41,17 +59,76 @@ pub struct Slice {
 
 impl Slice {
     pub fn of<'a>(request: &Request, rows: &[impl Element<'a>]) -> Result<Slice, EncodeError> {
-        let is_flexible = request.api_key.is_flexible(request.version);
-        let mut bytes = Vec::new();
+        let mut slice = Slice::default();
         for row in rows {
-            row.write(request.version, is_flexible, &mut bytes)?;
+            slice.push(request, row)?;
         }
-        bytes.shrink_to_fit();
-        Ok(Slice {
-            rows: rows.len(),
-            bytes,
-        })
+        Ok(slice)
     }
+
+    pub fn push<'a>(&mut self, request: &Request, row: &impl Element<'a>) -> Encoded {
+        self.rows += 1;
+        encode_row(request, row, &mut self.bytes)
+    }
+
+    /// Adds a row with an array of the rows `inner`. `blank` encodes it with a number of default ones.
+    pub fn push_around(
+        &mut self,
+        request: &Request,
+        inner: &Slice,
+        blank: impl Fn(usize, &mut Vec<u8>) -> Encoded,
+    ) -> Encoded {
+        self.rows += 1;
+        inner.encode_within(request, blank, &mut self.bytes)
+    }
+
+    fn encode_within(
+        &self,
+        request: &Request,
+        blank: impl Fn(usize, &mut Vec<u8>) -> Encoded,
+        bytes: &mut Vec<u8>,
+    ) -> Encoded {
+        let (head, tail) = surroundings(request, self.rows, blank)?;
+        bytes.reserve(head.len() + self.bytes.len() + tail.len());
+        for part in [&head, &self.bytes, &tail] {
+            bytes.extend_from_slice(part);
+        }
+        Ok(())
+    }
+}
+
+/// Encodes one row in the version of a request.
+pub fn encode_row<'a>(request: &Request, row: &impl Element<'a>, bytes: &mut Vec<u8>) -> Encoded {
+    row.write(
+        request.version,
+        request.api_key.is_flexible(request.version),
+        bytes,
+    )
+}
+
+/// The bytes before so many rows of an array, and those after them. `blank` encodes the structure that has
+/// the array, with a number of default rows.
+fn surroundings(
+    request: &Request,
+    rows: usize,
+    blank: impl Fn(usize, &mut Vec<u8>) -> Encoded,
+) -> Result<(Vec<u8>, Vec<u8>), EncodeError> {
+    let (mut head, mut with_row) = (Vec::new(), Vec::new());
+    blank(0, &mut head)?;
+    blank(1, &mut with_row)?;
+
+    // The two first differ in the last byte of the array's length.
+    let differs_at = head
+        .iter()
+        .zip(&with_row)
+        .position(|(one, other)| one != other);
+    let tail = head.split_off(differs_at.expect("their lengths differ") + 1);
+
+    let is_flexible = request.api_key.is_flexible(request.version);
+    let length_bytes = if is_flexible { 1 } else { size_of::<i32>() };
+    head.truncate(head.len() - length_bytes);
+    put_array_length(&mut head, rows, is_flexible)?;
+    Ok((head, tail))
 }
 
 struct LongResponse {
@@ -61,14 +138,17 @@ struct LongResponse {
     pieces: Vec<SendPiece>,
     /// What the connection has been charged for the rows that are not encoded yet.
     prepaid_bytes: usize,
+    awaits_replies: bool,
 }
 
 /// The long responses of a core. Their parties' accounts limit their memory.
 #[derive(Default)]
 pub struct LongResponses {
-    /// Oldest first. While it has any, one [`Message::LongResponse`] is under way.
+    /// Oldest first.
     line: VecDeque<LongResponse>,
     serves_oldest: bool,
+    /// A [`Message::LongResponse`] is under way.
+    is_scheduled: bool,
 }
 
 impl LongResponses {
@@ -89,59 +169,120 @@ impl LongResponses {
         // The response must not show a change that the client has requested after it.
         connection.hold_back(request.sequence, State::Topics);
 
-        if self.line.is_empty() {
-            out.continue_later(core.id, Message::LongResponse);
-        }
         self.line.push_back(LongResponse {
             request,
             rest: rows,
             encoded_rows: 0,
             pieces: Vec::new(),
             prepaid_bytes: expected_bytes,
+            awaits_replies: false,
         });
+        self.schedule(core, out);
     }
 
-    /// [`Message::LongResponse`] has arrived.
-    pub fn step(&mut self, core: &mut Core, out: &mut Outbox<Message>) {
-        // Nobody pays for the response of a connection that has closed.
-        self.line
-            .retain(|it| core.connections.get(it.request.connection).is_some());
-
-        let at = self.choose();
-        if let Some(mut response) = self.line.remove(at) {
-            let request = response.request;
-            let result = response.encode_slice(core).and_then(|()| {
-                if response.rest.is_empty() {
-                    return response.send(core, out);
-                }
-                self.line.insert(at, response);
-                Ok(())
-            });
-            if result.is_err() {
-                core.respond(&request, out, |_, _| result);
-            }
-        }
-
-        if !self.line.is_empty() {
+    fn schedule(&mut self, core: &Core, out: &mut Outbox<Message>) {
+        if !self.is_scheduled && self.line.iter().any(|it| !it.awaits_replies) {
+            self.is_scheduled = true;
             out.continue_later(core.id, Message::LongResponse);
         }
     }
 
-    /// Alternates between the oldest response and the shortest: each one ends, and a short one ends soon.
-    fn choose(&mut self) -> usize {
-        self.serves_oldest = !self.serves_oldest;
-        if self.serves_oldest {
-            return 0;
+    /// [`Message::LongResponse`] has arrived.
+    pub fn step(
+        &mut self,
+        core: &mut Core,
+        policies: &mut Policies,
+        queries: &mut Queries,
+        out: &mut Outbox<Message>,
+    ) {
+        self.is_scheduled = false;
+        self.forget_closed(core);
+        let Some(at) = self.choose() else { return };
+
+        let response = &mut self.line[at];
+        let parts = response.rest.next_queries(core, &response.request);
+        if parts.is_empty() {
+            self.advance(core, at, &[], out);
+        } else {
+            response.awaits_replies = true;
+            let finish: Finish<_> = Box::new(|core, out, held, replies| {
+                let replies = Box::new((held.request, replies.into_vec()));
+                out.continue_later(core.id, Message::SliceReplies(replies));
+            });
+            let held = HeldRequest::bare(response.request);
+            queries.gather_for(core, policies, held, finish, parts, out);
         }
-        (0..self.line.len())
-            .min_by_key(|at| self.line[*at].prepaid_bytes)
-            .unwrap_or(0)
+        self.schedule(core, out);
+    }
+
+    /// [`Message::SliceReplies`] has arrived.
+    pub fn replied(
+        &mut self,
+        core: &mut Core,
+        request: &Request,
+        replies: &[QueryResult],
+        out: &mut Outbox<Message>,
+    ) {
+        self.forget_closed(core);
+        let slot = |it: &Request| (it.connection, it.sequence);
+        if let Some(at) = self
+            .line
+            .iter()
+            .position(|it| slot(&it.request) == slot(request))
+        {
+            self.advance(core, at, replies, out);
+            self.schedule(core, out);
+        }
+    }
+
+    /// Nobody pays for the response of a connection that has closed.
+    fn forget_closed(&mut self, core: &Core) {
+        self.line
+            .retain(|it| core.connections.get(it.request.connection).is_some());
+    }
+
+    /// Encodes one slice of a response, and sends the response after its last.
+    fn advance(
+        &mut self,
+        core: &mut Core,
+        at: usize,
+        replies: &[QueryResult],
+        out: &mut Outbox<Message>,
+    ) {
+        let mut response = self.line.remove(at).expect("the caller has found it");
+        response.awaits_replies = false;
+
+        let request = response.request;
+        let result = response.encode_slice(core, replies).and_then(|()| {
+            if response.rest.is_empty() {
+                return response.send(core, out);
+            }
+            self.line.insert(at, response);
+            Ok(())
+        });
+        if result.is_err() {
+            core.respond(&request, out, |_, _| result);
+        }
+    }
+
+    /// Alternates between the oldest response and the shortest: each one ends, and a short one ends soon.
+    fn choose(&mut self) -> Option<usize> {
+        self.serves_oldest = !self.serves_oldest;
+        let mut ready = (0..self.line.len()).filter(|at| !self.line[*at].awaits_replies);
+        if self.serves_oldest {
+            return ready.next();
+        }
+        ready.min_by_key(|at| self.line[*at].prepaid_bytes)
     }
 }
 
 impl LongResponse {
-    fn encode_slice(&mut self, core: &mut Core) -> Encoded {
-        let Slice { rows, bytes } = self.rest.encode_slice(core, &self.request)?;
+    fn encode_slice(&mut self, core: &mut Core, replies: &[QueryResult]) -> Encoded {
+        let Slice { rows, mut bytes } = self.rest.encode_slice(core, &self.request, replies)?;
+        if rows == 0 {
+            return Ok(());
+        }
+        bytes.shrink_to_fit();
 
         let prepaid = bytes.len().min(self.prepaid_bytes);
         self.prepaid_bytes -= prepaid;
@@ -154,29 +295,10 @@ impl LongResponse {
         Ok(())
     }
 
-    /// The bytes of the body before the rows, and those after them.
-    fn surroundings(&self, core: &Core) -> Result<(Vec<u8>, Vec<u8>), EncodeError> {
-        let request = &self.request;
-        let (mut head, mut with_row) = (Vec::new(), Vec::new());
-        self.rest.encode_blank(core, request, 0, &mut head)?;
-        self.rest.encode_blank(core, request, 1, &mut with_row)?;
-
-        // The two first differ in the last byte of the array's length.
-        let differs_at = head
-            .iter()
-            .zip(&with_row)
-            .position(|(one, other)| one != other);
-        let tail = head.split_off(differs_at.expect("their lengths differ") + 1);
-
-        let is_flexible = request.api_key.is_flexible(request.version);
-        let length_bytes = if is_flexible { 1 } else { size_of::<i32>() };
-        head.truncate(head.len() - length_bytes);
-        put_array_length(&mut head, self.encoded_rows, is_flexible)?;
-        Ok((head, tail))
-    }
-
     fn send(mut self, core: &mut Core, out: &mut Outbox<Message>) -> Encoded {
-        let (head, tail) = self.surroundings(core)?;
+        let (head, tail) = surroundings(&self.request, self.encoded_rows, |count, bytes| {
+            self.rest.encode_blank(core, &self.request, count, bytes)
+        })?;
         self.pieces.push(SendPiece::Bytes(tail));
 
         let rest_bytes = self.pieces.iter().map(SendPiece::len).sum();

@@ -1,19 +1,22 @@
 //! ListOffsets (key 2): earliest, latest, by timestamp, by largest timestamp.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use highwater_base::ErrorCode;
 use highwater_base::transaction::Isolation;
+use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::Array;
 use highwater_wire::list_offsets::{
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 
-use super::{Context, Encoded, Handled, Owners, Respond, as_code};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::message::{Query, QueryResult};
-use crate::base::request::Arrived;
-use crate::core::gather::Replies;
-use crate::parts::query;
+use crate::base::request::{Arrived, Request};
+use crate::core::Core;
+use crate::core::access::Permit;
+use crate::parts::long_responses::partitions::{QueriedPartition, QueriedTopic};
+use crate::parts::long_responses::{Slice, encode_row};
+use crate::parts::query::{self, QUERIES_MAX, TopicQuery};
 
 /// First version that knows OFFSET_NOT_AVAILABLE; to clients before it there is no leader yet (KIP-207).
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
@@ -29,80 +32,104 @@ fn first_version_with(timestamp: i64) -> i16 {
     }
 }
 
-/// Partitions that are named more than once: which mention was meant is not known, and Kafka refuses
-/// them, in one row each.
-fn repeated<'a>(decoded: &ListOffsetsRequest<'a>) -> BTreeSet<(&'a str, i32)> {
-    let mut seen = BTreeSet::new();
-    let topics = decoded.topics.iter();
-    topics
-        .flat_map(|topic| {
-            let partitions = topic.partitions.iter();
-            partitions.map(move |requested| (topic.name, requested.partition_index))
-        })
-        .filter(|partition| !seen.insert(*partition))
-        .collect()
+struct RequestedOffset {
+    partition: i32,
+    timestamp: i64,
+    leader_epoch: i32,
+    isolation: Isolation,
+    /// Why the partition is not queried.
+    error: Option<ErrorCode>,
 }
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListOffsetsRequest::parse)?;
-    let mut parts = Vec::new();
-    let repeated = repeated(&decoded);
+    let mut topics: Vec<QueriedTopic<_>> = Vec::with_capacity(decoded.topics.len());
+    let mut count = 0;
     for topic in decoded.topics.iter() {
-        let id = cx.core.access(&arrived.request).topic_id(topic.name);
-        for partition in topic.partitions.iter() {
-            let id = if repeated.contains(&(topic.name, partition.partition_index)) {
-                Err(ErrorCode::InvalidRequest)
-            } else if arrived.request.version < first_version_with(partition.timestamp) {
-                Err(ErrorCode::UnsupportedVersion)
-            } else {
-                id
-            };
-            let query = Query::ListOffset {
-                timestamp: partition.timestamp,
-                leader_epoch: partition.current_leader_epoch,
-                isolation: Isolation::from_code(decoded.isolation_level),
-            };
-            parts.push((id, partition.partition_index, query));
-        }
+        let partitions = topic.partitions.iter().map(|requested| RequestedOffset {
+            partition: requested.partition_index,
+            timestamp: requested.timestamp,
+            leader_epoch: requested.current_leader_epoch,
+            isolation: Isolation::from_code(decoded.isolation_level),
+            error: (arrived.request.version < first_version_with(requested.timestamp))
+                .then_some(ErrorCode::UnsupportedVersion),
+        });
+        topics.push((topic.name.into(), partitions.collect()));
+        count += topic.partitions.len();
     }
-    cx.query(arrived.hold(), encode, parts);
+
+    reject_repeated(&mut topics);
+    if count > QUERIES_MAX {
+        let all = topics.iter_mut().flat_map(|(_, partitions)| partitions);
+        all.for_each(|it| it.error = Some(ErrorCode::InvalidRequest));
+    }
+    cx.query_partitions(arrived.request, topics);
     Ok(())
 }
 
-fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
-    let decoded = to.held.decode(ListOffsetsRequest::parse);
-    let mut results = replies.iter();
-    let mut answered = BTreeSet::new();
-    let partitions: Vec<Vec<ListOffsetsPartitionResponse>> = decoded
-        .topics
-        .iter()
-        .map(|topic| {
-            topic
-                .partitions
-                .iter()
-                .zip(&mut results)
-                .filter(|(requested, _)| answered.insert((topic.name, requested.partition_index)))
-                .map(|(requested, result)| {
-                    partition_response(to.version, requested.partition_index, result)
-                })
-                .collect()
-        })
-        .collect();
-    let topics: Vec<ListOffsetsTopicResponse<'_>> = decoded
-        .topics
-        .iter()
-        .zip(&partitions)
-        .map(|(topic, partitions)| ListOffsetsTopicResponse {
-            name: topic.name,
-            partitions: Array::from(partitions),
+/// A partition that is named more than once gets one row with an error, as in Kafka: which mention was
+/// meant is not known. This runs in one turn, so it sorts: a set of all partitions takes much longer.
+fn reject_repeated(topics: &mut [QueriedTopic<RequestedOffset>]) {
+    let mut by_name = Vec::from_iter(topics);
+    by_name.sort_by(|one, other| one.0.cmp(&other.0));
+
+    let mut numbers = Vec::new();
+    for mentions in by_name.chunk_by_mut(|one, other| one.0 == other.0) {
+        numbers.clear();
+        for (_, partitions) in mentions.iter() {
+            numbers.extend(partitions.iter().map(|it| it.partition));
+        }
+        numbers.sort_unstable();
+
+        let repeated = numbers.windows(2).filter(|pair| pair[0] == pair[1]);
+        let mut has_row = BTreeMap::from_iter(repeated.map(|pair| (pair[0], false)));
+        for (_, partitions) in mentions {
+            partitions.retain_mut(|requested| {
+                let Some(has_row) = has_row.get_mut(&requested.partition) else {
+                    return true;
+                };
+                requested.error = Some(ErrorCode::InvalidRequest);
+                !std::mem::replace(has_row, true)
+            });
+        }
+    }
+}
+
+impl QueriedPartition for RequestedOffset {
+    const LISTS_EMPTY_TOPICS: bool = true;
+
+    fn query(&self, topic: Result<Permit<TopicId>, ErrorCode>) -> TopicQuery {
+        let query = Query::ListOffset {
+            timestamp: self.timestamp,
+            leader_epoch: self.leader_epoch,
+            isolation: self.isolation,
+        };
+        (self.error.map_or(topic, Err), self.partition, query)
+    }
+
+    fn encode(&self, request: &Request, reply: &QueryResult, rows: &mut Slice) -> Encoded {
+        let row = partition_response(request.version, self.partition, reply);
+        rows.push(request, &row)
+    }
+
+    fn encode_topic(request: &Request, name: &str, count: usize, bytes: &mut Vec<u8>) -> Encoded {
+        let partitions = vec![ListOffsetsPartitionResponse::default(); count];
+        let topic = ListOffsetsTopicResponse {
+            name,
+            partitions: Array::from(&partitions),
             ..Default::default()
-        })
-        .collect();
-    let response = ListOffsetsResponse {
-        topics: Array::from(&topics),
-        ..Default::default()
-    };
-    response.encode(to.version, to.bytes)
+        };
+        encode_row(request, &topic, bytes)
+    }
+
+    fn encode_response(_: &Core, request: &Request, count: usize, bytes: &mut Vec<u8>) -> Encoded {
+        let topics = vec![ListOffsetsTopicResponse::default(); count];
+        let response = ListOffsetsResponse {
+            topics: Array::from(&topics),
+            ..Default::default()
+        };
+        response.encode(request.version, bytes)
+    }
 }
 
 fn partition_response(

@@ -1,14 +1,18 @@
 //! A response that is encoded in slices has the rows of short ones, and holds only its own connection.
 
+use highwater_base::ErrorCode;
 use highwater_port::{ConnectionId, FrameVerdict};
 use highwater_wire::ApiKey;
 use highwater_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
 };
+use highwater_wire::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+};
 use highwater_wire::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 
 use super::alter_configs::RESOURCE_TOPIC;
-use crate::testing::TestNode;
+use crate::testing::{TestNode, batch};
 
 /// More than the 127 whose number fits one byte in a flexible version.
 const TOPICS: usize = 200;
@@ -63,7 +67,9 @@ fn await_response(
     version: i16,
 ) -> (Vec<u8>, usize) {
     let found = (1..1000).find_map(|turns| {
-        node.turn(0);
+        for core in 0..node.cores.len() {
+            node.turn(core);
+        }
         Some((node.answers(0, client, api, version).pop()?, turns))
     });
     found.expect("a response")
@@ -210,4 +216,88 @@ fn neither_longer_responses_nor_those_of_closed_connections_hold_up_a_shorter_on
 
     let (_, turns) = call(&mut node, api, 1, &two_slices);
     assert!(turns <= 5, "{turns} turns");
+}
+
+/// The partitions of a topic that takes several slices.
+const WIDE: i32 = 2100;
+
+/// Only the last partition of `wide` has a record.
+fn node_with_wide_topic() -> TestNode {
+    let mut node = TestNode::new(2, &[("a", 3), ("wide", WIDE as u32), ("z", 2)]);
+    node.append("wide", WIDE - 1, &batch(39));
+    node
+}
+
+fn latest_offsets_of(topics: &[(&str, std::ops::Range<i32>)], version: i16) -> Vec<u8> {
+    let arena = bumpalo::Bump::new();
+    let latest = |partition_index| ListOffsetsPartition {
+        partition_index,
+        timestamp: -1,
+        ..Default::default()
+    };
+    let topics = topics.iter().map(|(name, partitions)| ListOffsetsTopic {
+        name,
+        partitions: super::list(&arena, partitions.clone().map(latest)),
+    });
+    let request = ListOffsetsRequest {
+        topics: super::list(&arena, topics),
+        ..Default::default()
+    };
+    let mut body = Vec::new();
+    request.encode(version, &mut body).unwrap();
+    body
+}
+
+#[test]
+fn long_offsets_have_one_row_for_each_partition_in_the_order_of_the_request() {
+    let mut node = node_with_wide_topic();
+    let topics = [
+        ("z", 0..2),
+        ("wide", 0..WIDE),
+        ("a", 0..0),
+        ("unknown", 0..600),
+        ("wide", 7..8),
+    ];
+    let row = |name, partition| match (name, partition) {
+        ("unknown", _) => (partition, ErrorCode::UnknownTopicOrPartition.code(), -1),
+        ("wide", 7) => (partition, ErrorCode::InvalidRequest.code(), -1),
+        _ => (partition, 0, i64::from(partition == WIDE - 1)),
+    };
+    let mut expected = topics
+        .clone()
+        .map(|(name, all)| (name, Vec::from_iter(all.map(|it| row(name, it)))));
+    expected[4].1.clear();
+
+    for version in [1, 5, 6, 11] {
+        let body = latest_offsets_of(&topics, version);
+        let (response, turns) = call(&mut node, ApiKey::ListOffsets, version, &body);
+        assert!(turns > 10, "version {version}: {turns} turns");
+
+        let response = ListOffsetsResponse::parse(version, &response).unwrap();
+        let found = response.topics.iter().map(|topic| {
+            let rows = topic
+                .partitions
+                .iter()
+                .map(|it| (it.partition_index, it.error_code, it.offset));
+            (topic.name, Vec::from_iter(rows))
+        });
+        assert_eq!(Vec::from_iter(found), expected, "version {version}");
+    }
+}
+
+#[test]
+fn a_long_response_that_waits_for_another_core_takes_no_turns_and_holds_up_no_other() {
+    let (mut node, api) = (node_with_wide_topic(), ApiKey::ListOffsets);
+    let [waits, leaves, other] = [(); 3].map(|()| node.connect(0));
+    for (client, topic) in [(waits, "wide"), (leaves, "wide"), (other, "unknown")] {
+        node.request(0, client, api, 6, &latest_offsets_of(&[(topic, 0..600)], 6));
+    }
+
+    assert!((0..20).any(|_| !node.turn(0)), "core 0 becomes idle");
+    assert_eq!(node.answers(0, other, api, 6).len(), 1);
+    assert_eq!(node.answers(0, waits, api, 6).len(), 0);
+
+    node.disconnect(0, leaves);
+    node.settle();
+    assert_eq!(node.answers(0, waits, api, 6).len(), 1);
 }

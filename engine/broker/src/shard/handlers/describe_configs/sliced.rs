@@ -8,6 +8,7 @@ use highwater_wire::describe_configs::{
 use highwater_wire::{Array, EncodeError};
 
 use super::{Keys, RESOURCES_PER_ANSWER_MAX, RequestedResource, distinct, encode, with_results};
+use crate::base::message::QueryResult;
 use crate::base::request::Request;
 use crate::core::{Core, Encoded};
 use crate::parts::context::Context;
@@ -72,7 +73,12 @@ fn body_for(
 }
 
 impl Rows for PartialRequests {
-    fn encode_slice(&mut self, core: &Core, request: &Request) -> Result<Slice, EncodeError> {
+    fn encode_slice(
+        &mut self,
+        core: &Core,
+        request: &Request,
+        _: &[QueryResult],
+    ) -> Result<Slice, EncodeError> {
         let body = self
             .bodies
             .pop_front()

@@ -9,6 +9,7 @@ use highwater_wire::metadata::{MetadataRequest, MetadataRequestTopic, MetadataRe
 use highwater_wire::{Array, EncodeError};
 
 use super::{TopicRow, encode_around, named, permitted_rows, with_topics};
+use crate::base::message::QueryResult;
 use crate::base::request::Request;
 use crate::core::{Core, Encoded};
 use crate::parts::context::Context;
@@ -98,7 +99,12 @@ impl ChosenTopic {
 }
 
 impl Rows for ChosenTopics {
-    fn encode_slice(&mut self, core: &Core, request: &Request) -> Result<Slice, EncodeError> {
+    fn encode_slice(
+        &mut self,
+        core: &Core,
+        request: &Request,
+        _: &[QueryResult],
+    ) -> Result<Slice, EncodeError> {
         let (mut next, mut entries) = (Vec::new(), 0);
         while entries < SLICE_ENTRIES
             && let Some(topic) = self.topics.pop_front()
