@@ -50,7 +50,7 @@ def node(args, directory):
 
 
 @pytest.mark.parametrize(
-    ("api", "clients"), [("Metadata", 1), ("Metadata", 20), ("DescribeConfigs", 1)]
+    ("api", "clients"), [("Metadata", 1), ("Metadata", 20), ("DescribeConfigs", 1), ("DescribeLogDirs", 1)]
 )
 def test_describing_all_topics_makes_no_long_turn(node, api, clients):
     broker, longest_ms = node

@@ -26,7 +26,6 @@ use highwater_compaction::Request;
 use highwater_meta::change::Deletion;
 use highwater_port::Outbox;
 use highwater_store::LogId;
-use highwater_wire::ApiKey;
 
 use crate::base::log_map::LogMap;
 use crate::base::message::{Message, Query, QueryPart, QueryResult, ReplyTo};
@@ -113,8 +112,7 @@ impl Queries {
         mut queries: Vec<TopicQuery>,
         out: &mut Outbox<Message>,
     ) {
-        // DescribeLogDirs names only partitions there are, each once.
-        if held.request.api_key != ApiKey::DescribeLogDirs && queries.len() > QUERIES_MAX {
+        if queries.len() > QUERIES_MAX {
             let refused = Err(ErrorCode::InvalidRequest);
             queries.iter_mut().for_each(|(topic, ..)| *topic = refused);
         }

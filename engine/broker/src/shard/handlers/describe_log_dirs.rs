@@ -8,138 +8,135 @@
 //! In direct mode each broker answers for the partitions it leads, so that a client that adds up all
 //! brokers counts each once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use highwater_base::CoreId;
-use highwater_meta::Topic;
+use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::Array;
 use highwater_wire::describe_log_dirs::{
-    DescribableLogDirTopic, DescribeLogDirsCompaction, DescribeLogDirsHole,
-    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeLogDirsResult, DescribeLogDirsTier, DescribeLogDirsTopic,
+    DescribeLogDirsCompaction, DescribeLogDirsHole, DescribeLogDirsPartition,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTier,
+    DescribeLogDirsTopic,
 };
 
-use super::{Context, Encoded, Handled, Owners, Respond};
+use super::{Context, Encoded, Handled, Owners};
 use crate::base::message::{Query, QueryResult};
+use crate::base::partition_table::{Owner, TopicEntry};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
-use crate::core::gather::Replies;
+use crate::core::access::Permit;
+use crate::parts::long_responses::partitions::{QueriedPartition, QueriedTopic};
+use crate::parts::long_responses::{Slice, encode_row};
 use crate::parts::query::TopicQuery;
 
 /// Holes listed of one partition.
 const HOLES_LISTED_MAX: usize = 1000;
 
-/// Partitions by topic name, each once and in order.
-type Wanted<'a> = BTreeMap<&'a str, BTreeSet<i32>>;
+/// The number of a partition whose log is described.
+struct DescribedLog(i32);
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeLogDirsRequest::parse)?;
-    let core = &mut *cx.core;
-    let mut wanted = Wanted::new();
-    match decoded.topics {
-        None => {
-            for topic in core.image.topics_by_name() {
-                let all = 0..topic.partitions as i32;
-                let here = all.filter(|partition| answers_for(core, topic, *partition));
-                wanted.insert(&topic.name, here.collect());
-            }
-        }
-        Some(topics) => {
-            for requested in topics.iter() {
-                let Some(topic) = core.image.topic_by_name(requested.topic) else {
-                    continue;
-                };
-                let there = wanted.entry(&topic.name).or_default();
-                let partitions = requested.partitions.iter();
-                there.extend(partitions.filter(|partition| answers_for(core, topic, *partition)));
-            }
-        }
-    }
-    wanted.retain(|_, partitions| !partitions.is_empty());
-    let (explicit, queries) = queries_of(core, &arrived.request, &wanted);
-    let held = arrived.hold_with(explicit);
-    cx.queries
-        .gather(core, cx.policies, held, encode, queries, cx.out);
+    let topics = wanted(cx.core, &decoded);
+    cx.query_partitions(arrived.request, topics);
     Ok(())
 }
 
-/// Whether the topic has this partition and the broker that got the request answers for it.
-fn answers_for(core: &Core, topic: &Topic, partition: i32) -> bool {
-    let Ok(index) = u32::try_from(partition) else {
-        return false;
+/// The partitions to describe, each once and in order.
+fn wanted(core: &Core, decoded: &DescribeLogDirsRequest<'_>) -> Vec<QueriedTopic<DescribedLog>> {
+    let Some(named) = decoded.topics else {
+        let all = core
+            .image
+            .topics_by_name()
+            .filter_map(|it| core.table.by_id(it.id));
+        return all
+            .filter_map(|it| of_this_broker(core, it, 0..it.partitions() as i32))
+            .collect();
     };
-    let owner = core.image.core_of(topic, index, core.cores);
-    let broker_of = |owner: CoreId| core.node.broker_of(owner);
-    index < topic.partitions && owner.map(broker_of) == Some(broker_of(core.id))
+
+    let mut by_name = BTreeMap::new();
+    for requested in named {
+        if let Some(topic) = core.table.by_name(requested.topic) {
+            let (_, partitions) = by_name
+                .entry(requested.topic)
+                .or_insert((topic, Vec::new()));
+            partitions.extend(
+                requested
+                    .partitions
+                    .iter()
+                    .filter(|it| topic.has_partition(*it)),
+            );
+        }
+    }
+    let topics = by_name.into_values().filter_map(|(topic, mut partitions)| {
+        partitions.sort_unstable();
+        partitions.dedup();
+        of_this_broker(core, topic, partitions.into_iter())
+    });
+    topics.collect()
 }
 
-/// A request body that names what is wanted, and the queries in its order: topics may come and go before
-/// the response is encoded.
-fn queries_of(core: &Core, request: &Request, wanted: &Wanted<'_>) -> (Vec<u8>, Vec<TopicQuery>) {
-    let mut parts = Vec::new();
-    let lists: Vec<(&str, Vec<i32>)> = wanted
-        .iter()
-        .map(|(name, partitions)| (*name, partitions.iter().copied().collect()))
-        .collect();
-    for (name, partitions) in &lists {
-        let id = core.access(request).topic_id(name);
-        parts.extend(partitions.iter().map(|at| (id, *at, Query::LogSize)));
-    }
-    let topics: Vec<DescribableLogDirTopic<'_>> = lists
-        .iter()
-        .map(|(name, partitions)| DescribableLogDirTopic {
-            topic: name,
-            partitions: Array::from(partitions),
-        })
-        .collect();
-    let mut explicit = Vec::new();
-    DescribeLogDirsRequest {
-        topics: Some(Array::from(&topics)),
-    }
-    .encode(request.version, &mut explicit)
-    .expect("names and numbers of topics that exist fit a request");
-    (explicit, parts)
+/// Those of these partitions for which the broker that got the request answers, if there are any.
+fn of_this_broker(
+    core: &Core,
+    topic: &TopicEntry,
+    partitions: impl ExactSizeIterator<Item = i32>,
+) -> Option<QueriedTopic<DescribedLog>> {
+    let is_here = |partition: &i32| match topic.owner(*partition, core.cores) {
+        Some(Owner::Here(_) | Owner::Offline) => true,
+        Some(Owner::Elsewhere(owner)) => core.node.broker_of(owner) == core.node.broker_of(core.id),
+        Some(Owner::OtherNode) | None => false,
+    };
+    let mut logs = Vec::with_capacity(partitions.len());
+    logs.extend(partitions.filter(is_here).map(DescribedLog));
+    (!logs.is_empty()).then(|| (Arc::clone(&topic.name), logs))
 }
 
-fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
-    let decoded = to.held.decode(DescribeLogDirsRequest::parse);
-    let holes: Vec<Vec<DescribeLogDirsHole>> = replies.iter().map(holes_of).collect();
-    let states = Vec::from_iter(replies.iter().map(|it| (compaction_of(it), tier_of(it))));
-    let mut results = replies.iter().zip(holes.iter().zip(&states));
-    let mut found: Vec<(&str, Vec<DescribeLogDirsPartition<'_>>)> = Vec::new();
-    for topic in decoded.topics.unwrap_or_default().iter() {
-        let rows = topic.partitions.iter().zip(&mut results);
-        let rows = rows.filter_map(|(index, (result, (holes, (compaction, tier))))| {
-            Some(DescribeLogDirsPartition {
-                tier: Array::from(tier.as_slice()),
-                ..partition_row(index, result, holes, compaction.as_slice())?
-            })
-        });
-        found.push((topic.topic, rows.collect()));
+impl QueriedPartition for DescribedLog {
+    const LISTS_EMPTY_TOPICS: bool = false;
+
+    fn query(&self, topic: Result<Permit<TopicId>, ErrorCode>) -> TopicQuery {
+        (topic, self.0, Query::LogSize)
     }
-    found.retain(|(_, partitions)| !partitions.is_empty());
-    let topics: Vec<DescribeLogDirsTopic<'_>> = found
-        .iter()
-        .map(|(name, partitions)| DescribeLogDirsTopic {
-            name,
-            partitions: Array::from(partitions),
-        })
-        .collect();
-    let log_dir = to.core.node.config.data_dir.display().to_string();
-    let space = to.core.node.volume.read();
-    let bytes_of = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-    let directories = [DescribeLogDirsResult {
-        log_dir: &log_dir,
-        topics: Array::from(&topics),
-        total_bytes: space.map_or(-1, |space| bytes_of(space.total_bytes)),
-        usable_bytes: space.map_or(-1, |space| bytes_of(space.usable_bytes)),
-        ..Default::default()
-    }];
-    let response = DescribeLogDirsResponse {
-        results: Array::from(&directories),
-        ..Default::default()
-    };
-    response.encode(to.version, to.bytes)
+
+    fn encode(&self, request: &Request, reply: &QueryResult, rows: &mut Slice) -> Encoded {
+        let (holes, compaction, tier) = (holes_of(reply), compaction_of(reply), tier_of(reply));
+        let Some(row) = partition_row(self.0, reply, &holes, compaction.as_slice()) else {
+            return Ok(());
+        };
+        let tier = Array::from(tier.as_slice());
+        rows.push(request, &DescribeLogDirsPartition { tier, ..row })
+    }
+
+    fn encode_topic(request: &Request, name: &str, count: usize, bytes: &mut Vec<u8>) -> Encoded {
+        let blank = vec![DescribeLogDirsPartition::default(); count];
+        let partitions = Array::from(&blank);
+        encode_row(request, &DescribeLogDirsTopic { name, partitions }, bytes)
+    }
+
+    fn encode_response(
+        core: &Core,
+        request: &Request,
+        count: usize,
+        bytes: &mut Vec<u8>,
+    ) -> Encoded {
+        let topics = vec![DescribeLogDirsTopic::default(); count];
+        let log_dir = core.node.config.data_dir.display().to_string();
+        let space = core.node.volume.read();
+        let bytes_of = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        let directories = [DescribeLogDirsResult {
+            log_dir: &log_dir,
+            topics: Array::from(&topics),
+            total_bytes: space.map_or(-1, |space| bytes_of(space.total_bytes)),
+            usable_bytes: space.map_or(-1, |space| bytes_of(space.usable_bytes)),
+            ..Default::default()
+        }];
+        let response = DescribeLogDirsResponse {
+            results: Array::from(&directories),
+            ..Default::default()
+        };
+        response.encode(request.version, bytes)
+    }
 }
 
 /// The row of a partition that is still there.
@@ -246,6 +243,7 @@ fn tier_of(result: &QueryResult) -> Option<DescribeLogDirsTier<'_>> {
 #[cfg(test)]
 mod tests {
     use highwater_wire::ApiKey;
+    use highwater_wire::describe_log_dirs::DescribableLogDirTopic;
 
     use super::*;
     use crate::testing::{TestNode, batch};

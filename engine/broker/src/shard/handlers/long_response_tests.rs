@@ -6,6 +6,7 @@ use highwater_wire::ApiKey;
 use highwater_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
 };
+use highwater_wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use highwater_wire::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
 };
@@ -300,4 +301,31 @@ fn a_long_response_that_waits_for_another_core_takes_no_turns_and_holds_up_no_ot
     node.disconnect(0, leaves);
     node.settle();
     assert_eq!(node.answers(0, waits, api, 6).len(), 1);
+}
+
+#[test]
+fn long_log_dirs_list_every_partition_that_still_exists() {
+    let (mut node, api) = (node_with_wide_topic(), ApiKey::DescribeLogDirs);
+    let topic_id = node.shard(0).core.topic_id_of("z").unwrap().0;
+    let clients = [1, 2, 4].map(|version| {
+        let (client, mut body) = (node.connect(0), Vec::new());
+        let all = DescribeLogDirsRequest { topics: None };
+        all.encode(version, &mut body).unwrap();
+        node.request(0, client, api, version, &body);
+        (client, version)
+    });
+    node.apply(&[highwater_meta::MetadataRecord::TopicDeleted { topic_id }]);
+
+    for (client, version) in clients {
+        let (response, _) = await_response(&mut node, client, api, version);
+        let response = DescribeLogDirsResponse::parse(version, &response).unwrap();
+        let topics = Vec::from_iter(response.results.iter().flat_map(|it| it.topics));
+        assert!(topics.iter().map(|it| it.name).eq(["a", "wide"]));
+
+        let rows = topics[1]
+            .partitions
+            .iter()
+            .map(|it| (it.partition_index, it.partition_size > 0));
+        assert!(rows.eq((0..WIDE).map(|it| (it, it == WIDE - 1))));
+    }
 }
