@@ -16,6 +16,11 @@ def create(connection: Connection, count: int) -> list[str]:
     return names
 
 
+def create_wide(connection: Connection, name: str) -> None:
+    topic = {"name": name, "num_partitions": 10_000, "replication_factor": -1}
+    call(connection, "CreateTopics", 4, topics=[topic])
+
+
 def resources(names: list[str]) -> list[messages.Message]:
     return [{"resource_type": TOPIC_RESOURCE, "resource_name": it} for it in names]
 

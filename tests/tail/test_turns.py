@@ -82,6 +82,17 @@ def test_listing_all_offsets_makes_no_long_turn(node):
         assert 0 < longest_ms(list_offsets) <= TURN_MS_MAX
 
 
+def test_describing_a_wide_topic_makes_no_long_turn(node):
+    broker, longest_ms = node
+    with broker.connect() as connection:
+        many_topics.create_wide(connection, "wide")
+
+        def describe(_):
+            many_topics.call(connection, "Metadata", 4, topics=[{"name": "wide"}])
+
+        assert 0 < longest_ms(describe) <= TURN_MS_MAX
+
+
 def test_metrics_of_many_topics_make_no_long_turn(node):
     broker, longest_ms = node
     with broker.connect() as connection:

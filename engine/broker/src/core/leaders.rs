@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use highwater_base::{ErrorCode, NodeId};
 use highwater_membership::{Node, version};
@@ -297,9 +298,18 @@ impl ReplicaLists {
     /// All that these topics have.
     #[must_use]
     pub fn of<'a>(core: &Core, topics: impl Iterator<Item = &'a Topic>) -> ReplicaLists {
+        ReplicaLists::of_ranges(core, topics.map(|it| (it, 0..it.partitions)))
+    }
+
+    /// All that these partitions have.
+    #[must_use]
+    pub fn of_ranges<'a>(
+        core: &Core,
+        ranges: impl Iterator<Item = (&'a Topic, Range<u32>)>,
+    ) -> ReplicaLists {
         let (mut lists, mut list) = (BTreeSet::new(), ReplicaList::default());
-        for topic in topics {
-            for partition in 0..topic.partitions {
+        for (topic, partitions) in ranges {
+            for partition in partitions {
                 core.list_replicas(topic, partition, &mut list);
                 if !lists.contains(&list) {
                     lists.insert(list.clone());

@@ -66,6 +66,10 @@ impl Slice {
         Ok(slice)
     }
 
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
     pub fn push<'a>(&mut self, request: &Request, row: &impl Element<'a>) -> Encoded {
         self.rows += 1;
         encode_row(request, row, &mut self.bytes)

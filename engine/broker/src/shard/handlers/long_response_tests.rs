@@ -329,3 +329,42 @@ fn long_log_dirs_list_every_partition_that_still_exists() {
         assert!(rows.eq((0..WIDE).map(|it| (it, it == WIDE - 1))));
     }
 }
+
+/// The topics of a Metadata response with their numbers of partitions, which have to be in order.
+fn widths(response: &[u8], version: i16) -> Vec<(&str, i32)> {
+    let topics = MetadataResponse::parse(version, response).unwrap().topics;
+    Vec::from_iter(topics.iter().map(|topic| {
+        let count = topic.partitions.len() as i32;
+        let numbers = topic.partitions.iter().map(|it| it.partition_index);
+        assert!(numbers.eq(0..count));
+        (topic.name.unwrap(), count)
+    }))
+}
+
+#[test]
+fn the_metadata_of_a_wide_topic_takes_several_slices() {
+    let mut node = node_with_wide_topic();
+    let (all, wide) = ([("a", 3), ("wide", WIDE), ("z", 2)], ["wide".to_owned()]);
+    for version in [0, 8, 9, 13] {
+        for (names, expected) in [(None, &all[..]), (Some(&wide[..]), &all[1..2])] {
+            let body = metadata_of(names, version);
+            let (response, turns) = call(&mut node, ApiKey::Metadata, version, &body);
+            assert!(turns > 3, "version {version}: {turns} turns");
+            assert_eq!(widths(&response, version), expected);
+        }
+    }
+}
+
+#[test]
+fn a_wide_topic_that_is_deleted_between_its_slices_leaves_no_partitions_to_the_next() {
+    let mut node = TestNode::new(1, &[("first", WIDE as u32), ("next", 1100)]);
+    let client = node.connect(0);
+    node.request(0, client, ApiKey::Metadata, 9, &metadata_of(None, 9));
+    assert!((0..3).all(|_| node.turn(0)));
+
+    let topic_id = node.shard(0).core.topic_id_of("first").unwrap().0;
+    node.apply(&[highwater_meta::MetadataRecord::TopicDeleted { topic_id }]);
+
+    let (response, _) = await_response(&mut node, client, ApiKey::Metadata, 9);
+    assert_eq!(widths(&response, 9), [("next", 1100)]);
+}

@@ -114,7 +114,6 @@ fn with_topics<T>(
     rows: &[TopicRow<'_>],
     encode: impl FnOnce(&[MetadataResponseTopic<'_>]) -> T,
 ) -> T {
-    let (version, access) = (request.version, core.access(request));
     let lists =
         ReplicaLists::of(core, rows.iter().filter_map(|row| row.topic)).for_request(core, request);
     let partitions: Vec<Vec<MetadataResponsePartition<'_>>> = rows
@@ -124,22 +123,32 @@ fn with_topics<T>(
     let topics: Vec<MetadataResponseTopic<'_>> = rows
         .iter()
         .zip(&partitions)
-        .map(|(row, partitions)| MetadataResponseTopic {
-            error_code: as_code(row.error),
-            // Versions 10 and 11 have topic ids, but no null names.
-            name: row.name.or((version < 12).then_some("")),
-            topic_id: row.id,
-            is_internal: row.name.is_some_and(is_internal),
-            partitions: Array::from(partitions),
-            topic_authorized_operations: if_requested(
-                decoded.include_topic_authorized_operations && row.name.is_some(),
-                access,
-                ResourceType::Topic,
-                row.name.unwrap_or_default(),
-            ),
-        })
+        .map(|(row, partitions)| topic_response(core, request, decoded, row, partitions))
         .collect();
     encode(&topics)
+}
+
+fn topic_response<'a>(
+    core: &Core,
+    request: &Request,
+    decoded: &MetadataRequest<'_>,
+    row: &TopicRow<'a>,
+    partitions: &'a [MetadataResponsePartition<'a>],
+) -> MetadataResponseTopic<'a> {
+    MetadataResponseTopic {
+        error_code: as_code(row.error),
+        // Versions 10 and 11 have topic ids, but no null names.
+        name: row.name.or((request.version < 12).then_some("")),
+        topic_id: row.id,
+        is_internal: row.name.is_some_and(is_internal),
+        partitions: Array::from(partitions),
+        topic_authorized_operations: if_requested(
+            decoded.include_topic_authorized_operations && row.name.is_some(),
+            core.access(request),
+            ResourceType::Topic,
+            row.name.unwrap_or_default(),
+        ),
+    }
 }
 
 /// Encodes the response that has these topics.
@@ -187,19 +196,26 @@ fn partition_rows<'a>(
         return Vec::new();
     };
     (0..topic.partitions)
-        .map(|partition| {
-            let view = lists.partition(core, topic, partition);
-            MetadataResponsePartition {
-                error_code: as_code(view.error()),
-                partition_index: partition as i32,
-                leader_id: view.leader,
-                leader_epoch: view.leader_epoch,
-                replica_nodes: Array::from(&view.replicas.nodes),
-                isr_nodes: Array::from(&view.replicas.in_sync),
-                offline_replicas: Array::from(&view.replicas.offline),
-            }
-        })
+        .map(|partition| partition_row(core, topic, partition, lists))
         .collect()
+}
+
+fn partition_row<'a>(
+    core: &Core,
+    topic: &Topic,
+    partition: u32,
+    lists: &'a ReplicaLists,
+) -> MetadataResponsePartition<'a> {
+    let view = lists.partition(core, topic, partition);
+    MetadataResponsePartition {
+        error_code: as_code(view.error()),
+        partition_index: partition as i32,
+        leader_id: view.leader,
+        leader_epoch: view.leader_epoch,
+        replica_nodes: Array::from(&view.replicas.nodes),
+        isr_nodes: Array::from(&view.replicas.in_sync),
+        offline_replicas: Array::from(&view.replicas.offline),
+    }
 }
 
 /// What creates the topics that a request names and that do not exist, if both the request and the broker

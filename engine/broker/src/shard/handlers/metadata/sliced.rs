@@ -4,18 +4,23 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use highwater_base::{ErrorCode, TopicId};
-use highwater_meta::Image;
-use highwater_wire::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponseTopic};
+use highwater_meta::{Image, Topic};
+use highwater_wire::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic,
+};
 use highwater_wire::{Array, EncodeError};
 
-use super::{TopicRow, encode_around, named, permitted_rows, with_topics};
+use super::{
+    TopicRow, encode_around, named, partition_row, permitted_rows, topic_response, with_topics,
+};
 use crate::base::message::QueryResult;
 use crate::base::request::Request;
+use crate::core::leaders::ReplicaLists;
 use crate::core::{Core, Encoded};
 use crate::parts::context::Context;
-use crate::parts::long_responses::{Rows, Slice};
+use crate::parts::long_responses::{Rows, Slice, encode_row};
 
-/// A slice ends with the topic that reaches so many topics and partitions.
+/// A slice ends with the topic that reaches so many topics and partitions. A wider topic is divided.
 const SLICE_ENTRIES: usize = 1024;
 /// The memory of a topic, and of a partition with three replicas.
 const TOPIC_BYTES: usize = 128;
@@ -34,6 +39,8 @@ struct ChosenTopics {
     /// The request without its topics.
     options: MetadataRequest<'static>,
     lists_all: bool,
+    /// The partitions of the first topic that are encoded, if it is wide.
+    partitions: Slice,
 }
 
 fn entries_of(row: &TopicRow<'_>) -> usize {
@@ -45,8 +52,7 @@ pub(super) fn is_long(image: &Image, named: Option<Array<'_, MetadataRequestTopi
     all_entries > SLICE_ENTRIES
         && named.is_none_or(|named| {
             let entries = named.iter().map(|it| entries_of(&TopicRow::of(image, &it)));
-            // A single topic would be a single slice.
-            named.len() > 1 && entries.take(SLICE_ENTRIES + 1).sum::<usize>() > SLICE_ENTRIES
+            entries.take(SLICE_ENTRIES + 1).sum::<usize>() > SLICE_ENTRIES
         })
 }
 
@@ -66,12 +72,17 @@ pub(super) fn begin(cx: &mut Context<'_>, request: &Request, decoded: &MetadataR
             ..MetadataRequest::default()
         },
         lists_all: named(request.version, decoded).is_none(),
+        partitions: Slice::default(),
     };
     cx.long_responses
         .begin(cx.core, *request, Box::new(chosen), bytes, cx.out);
 }
 
 impl ChosenTopic {
+    fn is_wide(&self) -> bool {
+        self.entries > SLICE_ENTRIES
+    }
+
     fn of(row: &TopicRow<'_>) -> ChosenTopic {
         let known_name = row.topic.map(|it| Arc::clone(&it.name));
         ChosenTopic {
@@ -98,6 +109,43 @@ impl ChosenTopic {
     }
 }
 
+impl ChosenTopics {
+    /// Encodes the next partitions of the first topic. The slice has its row after the last of them.
+    fn encode_wide(
+        &mut self,
+        core: &Core,
+        request: &Request,
+        topic: &Topic,
+    ) -> Result<Slice, EncodeError> {
+        let from = self.partitions.rows() as u32;
+        let to = topic.partitions.min(from + SLICE_ENTRIES as u32);
+        let lists = ReplicaLists::of_ranges(core, std::iter::once((topic, from..to)))
+            .for_request(core, request);
+        for partition in from..to {
+            let row = partition_row(core, topic, partition, &lists);
+            self.partitions.push(request, &row)?;
+        }
+
+        let mut slice = Slice::default();
+        if to == topic.partitions {
+            let partitions = std::mem::take(&mut self.partitions);
+            slice.push_around(request, &partitions, |count, bytes| {
+                let blank = vec![MetadataResponsePartition::default(); count];
+                let row = topic_response(
+                    core,
+                    request,
+                    &self.options,
+                    &TopicRow::known(topic),
+                    &blank,
+                );
+                encode_row(request, &row, bytes)
+            })?;
+            self.topics.pop_front();
+        }
+        Ok(slice)
+    }
+}
+
 impl Rows for ChosenTopics {
     fn encode_slice(
         &mut self,
@@ -105,9 +153,19 @@ impl Rows for ChosenTopics {
         request: &Request,
         _: &[QueryResult],
     ) -> Result<Slice, EncodeError> {
+        if let Some(first) = self.topics.front().filter(|it| it.is_wide())
+            && let Some(topic) = core.image.topic(first.id)
+        {
+            return self.encode_wide(core, request, topic);
+        }
+        // A wide topic may have been deleted between two of its slices.
+        self.partitions = Slice::default();
+
         let (mut next, mut entries) = (Vec::new(), 0);
         while entries < SLICE_ENTRIES
-            && let Some(topic) = self.topics.pop_front()
+            && let Some(topic) = self
+                .topics
+                .pop_front_if(|it| next.is_empty() || !it.is_wide())
         {
             entries += topic.entries;
             next.push(topic);
