@@ -82,13 +82,15 @@ def test_listing_all_offsets_makes_no_long_turn(node):
         assert 0 < longest_ms(list_offsets) <= TURN_MS_MAX
 
 
-def test_describing_a_wide_topic_makes_no_long_turn(node):
+@pytest.mark.parametrize("creates", [False, True])
+def test_describing_a_wide_topic_makes_no_long_turn(node, creates):
     broker, longest_ms = node
     with broker.connect() as connection:
         many_topics.create_wide(connection, "wide")
 
-        def describe(_):
-            many_topics.call(connection, "Metadata", 4, topics=[{"name": "wide"}])
+        def describe(attempt):
+            topics = [{"name": "wide"}] + [{"name": f"new-{attempt}"}] * creates
+            many_topics.call(connection, "Metadata", 4, topics=topics, allow_auto_topic_creation=True)
 
         assert 0 < longest_ms(describe) <= TURN_MS_MAX
 

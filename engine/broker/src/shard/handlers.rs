@@ -80,6 +80,7 @@ use highwater_wire::{ApiKey, Array, DecodeError};
 use crate::base::request::Arrived;
 use crate::core::gather::Replies;
 use crate::core::{Encoded, Encoder, Respond};
+use crate::owners::metadata::changes::Response;
 use crate::parts::context::Context;
 use crate::shard::Owners;
 
@@ -140,7 +141,7 @@ impl Owners {
         change: Change,
     ) {
         let changes = &mut self.metadata.changes;
-        changes.request(cx.core, arrived, encode, change, cx.out);
+        changes.request(cx, arrived.hold(), Response::FromOutcome(encode), change);
     }
 }
 

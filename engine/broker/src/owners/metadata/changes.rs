@@ -24,19 +24,25 @@ use crate::parts::host::Event;
 
 const FIRST_USER_RETRY_MS: u64 = 1000;
 
+/// How a client learns of the outcome of its change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Response {
+    /// This function encodes the response from the outcome.
+    FromOutcome(Encoder<ChangeOutcome>),
+    /// This function responds from the image, at once or in slices.
+    FromImage(fn(&mut Context<'_>, &HeldRequest)),
+    /// The request is answered already. Its connection keeps the error.
+    Sent,
+}
+
 /// What waits for the outcome of a change.
 #[derive(Debug)]
 enum Pending {
-    /// A client's request, and the function that encodes its response.
-    Client(HeldRequest, Option<Encoder<ChangeOutcome>>, Screening),
+    /// A client's request, and how it gets its response.
+    Client(HeldRequest, Response, Screening),
     /// The same before its change is sent. The controller's response to a query arrives only once this
     /// node knows all earlier decisions, such as the deletion of the client's user.
-    Unconfirmed(
-        HeldRequest,
-        Option<Encoder<ChangeOutcome>>,
-        Screening,
-        Change,
-    ),
+    Unconfirmed(HeldRequest, Response, Screening, Change),
     FirstUser,
     ProducerIds,
     Coordinator(&'static InternalTopic),
@@ -62,17 +68,22 @@ pub struct Changes {
 }
 
 fn respond(
-    core: &mut Core,
+    cx: &mut Context<'_>,
     held: &HeldRequest,
-    encode: Option<Encoder<ChangeOutcome>>,
+    response: Response,
     screening: Screening,
     outcome: &ChangeOutcome,
-    out: &mut Outbox<Message>,
 ) {
-    let outcome = &screening.merge(core, held.request.api_key, outcome);
-    if let Some(encode) = encode {
-        held.respond(core, out, encode, outcome);
-    } else if let Some(connection) = core.connections.get_mut(held.request.connection) {
+    let outcome = &screening.merge(cx.core, held.request.api_key, outcome);
+    match response {
+        Response::FromOutcome(encode) => held.respond(cx.core, cx.out, encode, outcome),
+        Response::FromImage(respond) => respond(cx, held),
+        Response::Sent => keep_error(cx.core, held, outcome),
+    }
+}
+
+fn keep_error(core: &mut Core, held: &HeldRequest, outcome: &ChangeOutcome) {
+    if let Some(connection) = core.connections.get_mut(held.request.connection) {
         let mut errors = outcome.iter().filter_map(|it| it.as_ref().err());
         connection.client.change_error = errors
             .find(|it| it.code != ErrorCode::TopicAlreadyExists)
@@ -92,36 +103,24 @@ impl Changes {
         );
     }
 
-    /// Requests a change for a client. `encode` writes the response from the outcome.
-    pub(crate) fn request(
-        &mut self,
-        core: &mut Core,
-        arrived: &Arrived<'_>,
-        encode: Encoder<ChangeOutcome>,
-        change: Change,
-        out: &mut Outbox<Message>,
-    ) {
-        self.screen(core, arrived.hold(), Some(encode), change, out);
-    }
-
-    /// The same for a request that is answered already. Its connection keeps the error.
+    /// Requests a change for a request that is answered already.
     pub(crate) fn request_after(
         &mut self,
-        core: &mut Core,
+        cx: &mut Context<'_>,
         (request, change): (Request, Change),
-        out: &mut Outbox<Message>,
     ) {
-        self.screen(core, HeldRequest::bare(request), None, change, out);
+        self.request(cx, HeldRequest::bare(request), Response::Sent, change);
     }
 
-    fn screen(
+    /// Requests the permitted entries of a client's change.
+    pub(crate) fn request(
         &mut self,
-        core: &mut Core,
+        cx: &mut Context<'_>,
         held: HeldRequest,
-        encode: Option<Encoder<ChangeOutcome>>,
+        response: Response,
         mut change: Change,
-        out: &mut Outbox<Message>,
     ) {
+        let (core, out) = (&*cx.core, &mut *cx.out);
         let screening = Screening::of(core.access(&held.request), &mut change);
         let is_query = matches!(
             change,
@@ -129,13 +128,13 @@ impl Changes {
         );
         let may_be_outdated = core.cluster.is_some() && may_check_users(core) && !mutant("A57");
         if !screening.permits_any() {
-            respond(core, &held, encode, screening, &Vec::new(), out);
+            respond(cx, &held, response, screening, &Vec::new());
         } else if may_be_outdated && !is_query {
-            let pending = Pending::Unconfirmed(held, encode, screening, change);
+            let pending = Pending::Unconfirmed(held, response, screening, change);
             self.send(pending, Change::DescribeQuorum, out);
         } else {
             let change = with_owner(core.access(&held.request), change);
-            self.send(Pending::Client(held, encode, screening), change, out);
+            self.send(Pending::Client(held, response, screening), change, out);
         }
     }
 
@@ -158,7 +157,11 @@ impl Changes {
         out: &mut Outbox<Message>,
     ) {
         self.send(
-            Pending::Client(arrived.hold(), Some(encode), Screening::default()),
+            Pending::Client(
+                arrived.hold(),
+                Response::FromOutcome(encode),
+                Screening::default(),
+            ),
             change.place(),
             out,
         );
@@ -255,21 +258,21 @@ impl Changes {
         let pending = self.pending.remove(Key::from_ticket(ticket));
         match pending.expect("a change waits for its outcome") {
             Pending::FirstUser => self.first_user_at_ns = cx.now.plus_ms(FIRST_USER_RETRY_MS),
-            Pending::Client(held, encode, screening) => {
-                respond(cx.core, &held, encode, screening, outcome, cx.out)
+            Pending::Client(held, response, screening) => {
+                respond(cx, &held, response, screening, outcome)
             }
-            Pending::Unconfirmed(held, encode, screening, change) => {
+            Pending::Unconfirmed(held, response, screening, change) => {
                 let reached = outcome.iter().try_for_each(|it| it.clone().map(drop));
                 match reached
                     .and_then(|()| screening.confirm(cx.core.access(&held.request), &change))
                 {
                     Ok(()) => {
                         let change = with_owner(cx.core.access(&held.request), change);
-                        self.send(Pending::Client(held, encode, screening), change, cx.out);
+                        self.send(Pending::Client(held, response, screening), change, cx.out);
                     }
                     Err(error) => {
                         let outcome = &vec![Err(error); change.entries()];
-                        respond(cx.core, &held, encode, screening, outcome, cx.out);
+                        respond(cx, &held, response, screening, outcome);
                     }
                 }
             }

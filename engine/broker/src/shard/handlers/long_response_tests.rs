@@ -368,3 +368,20 @@ fn a_wide_topic_that_is_deleted_between_its_slices_leaves_no_partitions_to_the_n
     let (response, _) = await_response(&mut node, client, ApiKey::Metadata, 9);
     assert_eq!(widths(&response, 9), [("next", 1100)]);
 }
+
+#[test]
+fn long_metadata_that_creates_a_topic_takes_slices_too() {
+    let mut node = node_with_wide_topic();
+    std::sync::Arc::make_mut(&mut node.shard(0).core.node.config).auto_create_topics = true;
+    let mut ask = |names: [&str; 2]| {
+        let body = metadata_of(Some(&names.map(str::to_owned)), 9);
+        call(&mut node, ApiKey::Metadata, 9, &body)
+    };
+    // The first change also creates the file of the metadata log.
+    ask(["a", "first"]);
+
+    let (_, short_turns) = ask(["a", "second"]);
+    let (response, turns) = ask(["wide", "third"]);
+    assert!(turns > short_turns + 2, "{turns} and {short_turns} turns");
+    assert_eq!(widths(&response, 9), [("wide", WIDE), ("third", 1)]);
+}

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, TopicId};
-use highwater_meta::change::{Change, ChangeOutcome, NewTopic};
+use highwater_meta::change::{Change, NewTopic};
 use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_meta::{Image, Topic, internal_topics};
 use highwater_port::CloseReason;
@@ -19,11 +19,12 @@ use highwater_wire::metadata::{
 };
 
 use super::authorized_operations::if_requested;
-use super::{Context, Encoded, Handled, Owners, REQUEST_ENTRIES_MAX, Respond, as_code};
+use super::{Context, Encoded, Handled, Owners, REQUEST_ENTRIES_MAX, as_code};
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
 use crate::core::format::is_newer_topic;
 use crate::core::leaders::ReplicaLists;
+use crate::owners::metadata::changes::Response;
 
 /// First version that says whether topics may be created (KIP-4).
 const AUTO_CREATION_FROM: i16 = 4;
@@ -32,7 +33,10 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     let decoded = arrived.decode(MetadataRequest::parse)?;
     let request = arrived.request;
     if let Some(change) = auto_creation(cx.core, &request, &decoded) {
-        owners.request_change(cx, arrived, encode_later, change);
+        // The rows then say which of the missing topics could be created.
+        let response = Response::FromImage(respond_held);
+        let changes = &mut owners.metadata.changes;
+        changes.request(cx, arrived.hold(), response, change);
         return Ok(());
     }
     let names_any = named(request.version, &decoded).is_none_or(|topics| !topics.is_empty());
@@ -77,12 +81,6 @@ fn respond(cx: &mut Context<'_>, request: &Request, decoded: &MetadataRequest<'_
     cx.core.respond(request, cx.out, |core, bytes| {
         encode(core, request, decoded, bytes)
     });
-}
-
-/// The missing topics exist now, or could not be created: the rows say which.
-fn encode_later(to: Respond<'_>, _outcome: &ChangeOutcome) -> Encoded {
-    let decoded = to.held.decode(MetadataRequest::parse);
-    encode(to.core, &to.held.request, &decoded, to.bytes)
 }
 
 /// The topics that a request names. Version 0 means all topics with an empty list, later ones with null.

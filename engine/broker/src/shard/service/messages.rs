@@ -7,6 +7,7 @@ use highwater_tiering::checkpointer::messages::Envelope;
 use highwater_tiering::host::{Done, Input};
 
 use crate::base::message::Message;
+use crate::base::request::Request;
 use crate::owners::transactions;
 use crate::parts::host::Event;
 use crate::parts::queues::mail::QueueMail;
@@ -57,7 +58,7 @@ impl Shard {
             Message::ChangeFor(topic, it) => {
                 self.owners.metadata.changes.request_for(topic, *it, out)
             }
-            Message::ChangeAfter(it) => self.owners.metadata.changes.request_after(core, *it, out),
+            Message::ChangeAfter(it) => self.change_after(now, *it, out),
             Message::Queue(it) => self.queues.receive(*it.downcast().expect("queues send it")),
             Message::Found(id, result) => self.queues.receive(QueueMail::Found(id, result)),
             Message::Call(node, envelope) => {
@@ -97,6 +98,11 @@ impl Shard {
         };
         let (owners, mut cx) = self.split(now, out);
         owners.metadata.node().submit(&mut cx, origin, change);
+    }
+
+    fn change_after(&mut self, now: Now, change: (Request, Change), out: &mut Outbox<Message>) {
+        let (owners, mut cx) = self.split(now, out);
+        owners.metadata.changes.request_after(&mut cx, change);
     }
 
     fn step_checkpoint(
