@@ -11,6 +11,7 @@ mod tiers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use highwater_store::LogConfig;
 use highwater_wire::compression::Codec;
@@ -123,7 +124,8 @@ pub struct TopicConfig {
     pub mirror: Option<Box<str>>,
     /// The topic serves the records of a bucket, and accepts none.
     pub is_attached: bool,
-    values: BTreeMap<String, String>,
+    /// The texts are shared, because a changed default copies them for every topic in one turn.
+    values: BTreeMap<&'static str, Arc<str>>,
 }
 
 impl Default for TopicConfig {
@@ -205,26 +207,21 @@ impl TopicConfig {
     }
 
     fn put(&mut self, key: &ConfigKey, value: &str) {
-        self.values.insert(key.name.to_string(), value.to_string());
+        self.values.insert(key.name, value.into());
         (key.set_fields)(self);
     }
 
     /// The value of a key as text: what was set, else the built-in default.
     #[must_use]
     pub fn value(&self, key: &ConfigKey) -> String {
-        self.values
-            .get(key.name)
-            .cloned()
-            .unwrap_or_else(|| key.default.to_string())
+        let text = self.values.get(key.name);
+        text.map_or(key.default, Arc::as_ref).to_owned()
     }
 
     /// The value of a key: what was set, else the built-in default.
     #[must_use]
     pub fn get<T: FromStr<Err: std::fmt::Debug>>(&self, key: TypedKey<T>) -> T {
-        let text = self
-            .values
-            .get(key.name)
-            .map_or(key.default, String::as_str);
+        let text = self.values.get(key.name).map_or(key.default, Arc::as_ref);
         text.parse().expect("the key's rule has checked the value")
     }
 
