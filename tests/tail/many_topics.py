@@ -4,7 +4,7 @@ from kit import messages
 from kit.connection import Connection
 
 PARTITIONS, TOPICS_PER_REQUEST = 10, 500
-TOPIC_RESOURCE = 2
+TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 
 
 def create(connection: Connection, count: int) -> list[str]:

@@ -50,7 +50,8 @@ def node(args, directory):
 
 
 @pytest.mark.parametrize(
-    ("api", "clients"), [("Metadata", 1), ("Metadata", 20), ("DescribeConfigs", 1), ("DescribeLogDirs", 1)]
+    ("api", "clients"),
+    [("Metadata", 1), ("Metadata", 20), ("DescribeConfigs", 1), ("DescribeLogDirs", 1)],
 )
 def test_describing_all_topics_makes_no_long_turn(node, api, clients):
     broker, longest_ms = node
@@ -90,9 +91,38 @@ def test_describing_a_wide_topic_makes_no_long_turn(node, creates):
 
         def describe(attempt):
             topics = [{"name": "wide"}] + [{"name": f"new-{attempt}"}] * creates
-            many_topics.call(connection, "Metadata", 4, topics=topics, allow_auto_topic_creation=True)
+            many_topics.call(connection, "Metadata", 4, topics=topics,
+                             allow_auto_topic_creation=True)
 
         assert 0 < longest_ms(describe) <= TURN_MS_MAX
+
+
+def test_creating_and_deleting_a_wide_topic_makes_no_long_turn(node):
+    broker, longest_ms = node
+    with broker.connect() as connection:
+
+        def create(attempt):
+            many_topics.create_wide(connection, f"wide-{attempt}")
+
+        def delete(attempt):
+            many_topics.call(connection, "DeleteTopics", 4, topic_names=[f"wide-{attempt}"])
+
+        assert 0 < longest_ms(create) <= TURN_MS_MAX
+        assert 0 < longest_ms(delete) <= TURN_MS_MAX
+
+
+def test_a_changed_default_makes_no_long_turn(node):
+    broker, longest_ms = node
+    cluster = {"resource_type": many_topics.BROKER_RESOURCE, "resource_name": ""}
+    with broker.connect() as connection:
+        many_topics.create(connection, 2000)
+
+        def change(attempt):
+            configs = [{"name": "log.retention.ms", "value": str(10**9 + attempt)}]
+            resources = [{**cluster, "configs": configs}]
+            many_topics.call(connection, "IncrementalAlterConfigs", 1, resources=resources)
+
+        assert 0 < longest_ms(change) <= TURN_MS_MAX
 
 
 def test_metrics_of_many_topics_make_no_long_turn(node):

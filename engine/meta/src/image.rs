@@ -519,6 +519,12 @@ impl Image {
         self.placement_version
     }
 
+    /// Whether records are skipped now, because they belong to a snapshot of what is known.
+    #[must_use]
+    pub fn is_in_snapshot(&self) -> bool {
+        self.is_in_snapshot
+    }
+
     /// Where the last snapshot ends in the metadata log; 0 when there is none.
     #[must_use]
     pub fn snapshot_end(&self) -> u64 {

@@ -31,6 +31,8 @@ pub enum Message {
     Metadata(CommittedBatch),
     /// To core 0: the sender has applied the metadata log up to this offset.
     MetadataApplied { upto: Offset },
+    /// From this same core: the next logs may follow a batch of the metadata log.
+    MetadataSlice,
     /// To core 0: change the metadata.
     Change { ticket: u64, change: Box<Change> },
     /// From core 0: what came of it.

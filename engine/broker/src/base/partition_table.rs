@@ -174,9 +174,15 @@ impl PartitionTable {
         self.put_places(image, topic, std::iter::once((partition, place)));
     }
 
-    /// A partition of this core has no log until it is moved here again.
-    pub fn vacate(&mut self, image: &Image, topic: &Topic, partition: u32) {
-        self.put_places(image, topic, std::iter::once((partition, Place::OtherNode)));
+    /// Partitions of this core have no logs until they are put or moved here.
+    pub fn vacate(
+        &mut self,
+        image: &Image,
+        topic: &Topic,
+        partitions: impl IntoIterator<Item = u32>,
+    ) {
+        let places = partitions.into_iter().map(|it| (it, Place::OtherNode));
+        self.put_places(image, topic, places);
     }
 
     /// Takes a topic out and returns what was known of it.

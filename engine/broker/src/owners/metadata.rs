@@ -10,6 +10,7 @@
 //! a cluster, a node that is not the active controller forwards changes to it (`forwarding`).
 
 mod admin;
+pub(crate) mod backlog;
 pub mod changes;
 pub mod controller;
 mod forwarding;
@@ -29,6 +30,7 @@ use highwater_meta::image::Effect;
 use highwater_meta::{Image, METADATA_LEADER, MetadataRecord};
 use highwater_store::LogId;
 
+use self::backlog::Backlog;
 use self::changes::Changes;
 use self::controller::NodeMetadata;
 use crate::base::message::{CommittedBatch, Message};
@@ -68,10 +70,14 @@ impl Applied {
 #[derive(Debug)]
 pub(crate) struct Metadata {
     pub changes: Changes,
-    /// At most one read of the log, because `service` empties it before the next input.
+    /// `service` empties it before the next input, unless the first batch waits for its backlog. The
+    /// controller decides nothing meanwhile.
     unapplied: VecDeque<CommittedBatch>,
     /// How many records of the first batch are applied.
     position: usize,
+    pub backlog: Backlog,
+    /// A [`Message::MetadataSlice`] is under way, and nothing is applied until then.
+    is_paused: bool,
     /// Only on core 0.
     pub node: Option<NodeMetadata>,
 }
@@ -82,6 +88,8 @@ impl Metadata {
             changes: Changes::default(),
             unapplied: VecDeque::new(),
             position: 0,
+            backlog: Backlog::default(),
+            is_paused: false,
             node,
         }
     }
@@ -104,7 +112,19 @@ impl Metadata {
     /// Whether [`Metadata::apply_next`] has work.
     #[inline]
     pub fn has_unapplied(&self) -> bool {
-        !self.unapplied.is_empty() || self.node.as_ref().is_some_and(|it| it.log.has_unread())
+        if self.unapplied.is_empty() {
+            return self.node.as_ref().is_some_and(|it| it.log.has_unread());
+        }
+        !self.is_paused
+    }
+
+    /// Requests a slice and pauses if the backlog has jobs, and resumes otherwise. True if it pauses.
+    pub fn await_backlog(&mut self, cx: &mut Context<'_>) -> bool {
+        self.is_paused = !self.backlog.jobs.is_empty();
+        if self.is_paused {
+            cx.out.continue_later(cx.core.id, Message::MetadataSlice);
+        }
+        self.is_paused
     }
 
     /// Does one step: reads committed batches, applies one record to the image, or completes a batch.
@@ -114,6 +134,12 @@ impl Metadata {
             self.unapplied.extend(batches);
             return None;
         };
+        self.backlog.begin_batch(cx.core, batch);
+        if self.position == 0 && self.await_backlog(cx) {
+            return None;
+        }
+
+        let batch = &self.unapplied[0];
         let offset = batch.first + self.position as u64;
         if let Some(record) = batch.records.get(self.position) {
             self.position += 1;
@@ -124,15 +150,11 @@ impl Metadata {
                 batch.decided_ms,
             ));
         }
-        self.unapplied.pop_front();
-        self.position = 0;
-        let upto = Offset(offset as i64);
-        match &mut self.node {
-            Some(node) => node.applied_by(cx, METADATA_LEADER, upto),
-            None => cx
-                .out
-                .mail(METADATA_LEADER, Message::MetadataApplied { upto }),
+
+        if !self.await_backlog(cx) {
+            self.complete_batch(cx, Offset(offset as i64));
         }
+        // These follow the image at once, and again after a backlog.
         limit_replication(cx.core);
         cx.policies.guards.calls.redirect(cx.core);
         logins.with(cx.core, cx.out).follow_metadata();
@@ -141,5 +163,17 @@ impl Metadata {
         follow_nodes(cx.core, cx.now);
         self.changes.publish_settings(cx);
         None
+    }
+
+    fn complete_batch(&mut self, cx: &mut Context<'_>, upto: Offset) {
+        self.unapplied.pop_front();
+        self.position = 0;
+        self.backlog.end_batch();
+        match &mut self.node {
+            Some(node) => node.applied_by(cx, METADATA_LEADER, upto),
+            None => cx
+                .out
+                .mail(METADATA_LEADER, Message::MetadataApplied { upto }),
+        }
     }
 }

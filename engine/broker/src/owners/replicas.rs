@@ -6,9 +6,11 @@
 pub(crate) mod leadership;
 mod reassignment;
 pub(crate) mod reports;
+mod sliced;
 pub(crate) mod throttles;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, Offset, PartitionIndex, Timestamp, TopicId};
@@ -107,15 +109,19 @@ impl Replicas {
             // Offsets that were committed for an earlier topic of this name do not apply.
             cx.notify(Event::Metadata(MetadataEvent::TopicEnded(&topic.name)));
         }
+        self.create_logs(cx, topic, from..to);
+    }
+
+    fn create_logs(&mut self, cx: &mut Context<'_>, topic: &Topic, partitions: Range<u32>) {
         let mut logs = Vec::new();
-        for partition in from..to {
+        for partition in partitions.clone() {
             if cx.core.image.core_of(topic, partition, cx.core.cores) == Some(cx.core.id) {
                 logs.push((partition, self.create_log(cx, topic, partition)));
             }
         }
         cx.core.table.put(&cx.core.image, topic, &logs);
         self.open(cx, topic, &logs);
-        for partition in from..to {
+        for partition in partitions {
             cx.replicate(|replicator, step| replicator.created(step, topic.partition(partition)));
         }
     }
@@ -202,15 +208,12 @@ impl Replicas {
         }
         cx.core.table.remove(topic.id);
         if let Some(entry) = quarantine.filter(|_| has_data) {
-            let note = Note::of(topic).encode();
-            cx.core
-                .store
-                .write_note(entry.note_path(), note, cx.out.disk());
+            write_note(cx, topic, entry);
         }
         cx.notify(Event::Metadata(MetadataEvent::TopicEnded(&topic.name)));
     }
 
-    /// The quarantine entry for removed data; `None` if the node keeps none.
+    /// Returns the [`quarantine_entry`], and schedules its removal.
     fn quarantine(
         &mut self,
         cx: &Context<'_>,
@@ -218,12 +221,7 @@ impl Replicas {
         topic_id: TopicId,
         since_ms: Timestamp,
     ) -> Option<Entry> {
-        let retention = DeleteRetention::hours(cx.core.node.config.delete_retention_hours);
-        let entry = retention.keeps().then_some(Entry {
-            since_ms,
-            reason,
-            topic_id,
-        })?;
+        let entry = quarantine_entry(cx, reason, topic_id, since_ms)?;
         if let Some(removals) = &mut self.removals {
             removals.add(cx.now, entry);
         }
@@ -287,6 +285,28 @@ impl Replicas {
     }
 }
 
+/// The quarantine entry for removed data; `None` if the node keeps none.
+fn quarantine_entry(
+    cx: &Context<'_>,
+    reason: Reason,
+    topic_id: TopicId,
+    since_ms: Timestamp,
+) -> Option<Entry> {
+    let retention = DeleteRetention::hours(cx.core.node.config.delete_retention_hours);
+    retention.keeps().then_some(Entry {
+        since_ms,
+        reason,
+        topic_id,
+    })
+}
+
+fn write_note(cx: &mut Context<'_>, topic: &Topic, entry: Entry) {
+    let note = Note::of(topic).encode();
+    cx.core
+        .store
+        .write_note(entry.note_path(), note, cx.out.disk());
+}
+
 /// Removes this core's data of a partition, if it has any. Returns whether data goes to `quarantine`.
 fn remove(cx: &mut Context<'_>, topic: &Topic, partition: u32, quarantine: Option<Entry>) -> bool {
     let target =
@@ -316,14 +336,18 @@ fn remove(cx: &mut Context<'_>, topic: &Topic, partition: u32, quarantine: Optio
 fn reconfigure(cx: &mut Context<'_>, topic: &Topic) {
     cx.core.table.put(&cx.core.image, topic, &[]);
     for (partition, log) in local_logs([topic].into_iter(), &cx.core.table) {
-        cx.core.store.set_config(log, topic.config.log_config());
-        cx.policies
-            .compaction
-            .configure(cx.core, log, &topic.config);
-        tiering::follow(cx.core, log);
-        leadership::serve(cx, log);
-        cx.replicate(|replicator, step| replicator.reconfigured(step, partition));
+        configure_log(cx, topic, partition, log);
     }
+}
+
+fn configure_log(cx: &mut Context<'_>, topic: &Topic, partition: Partition, log: LogId) {
+    cx.core.store.set_config(log, topic.config.log_config());
+    cx.policies
+        .compaction
+        .configure(cx.core, log, &topic.config);
+    tiering::follow(cx.core, log);
+    leadership::serve(cx, log);
+    cx.replicate(|replicator, step| replicator.reconfigured(step, partition));
 }
 
 fn apply_expirations(cx: &mut Context<'_>) {

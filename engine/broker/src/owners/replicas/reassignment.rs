@@ -98,7 +98,7 @@ impl Replicas {
             }
             if is_here {
                 // The superseded log is replaced by an empty one.
-                cx.core.table.vacate(&cx.core.image, &topic, number);
+                cx.core.table.vacate(&cx.core.image, &topic, [number]);
                 self.postponed.insert(partition, retry);
             } else {
                 cx.core

@@ -135,7 +135,9 @@ pub(super) fn handle_metadata(owners: &mut Owners, cx: &mut Context<'_>, applied
         // The partitions that the node's previous process led are about to get leaders.
         owners.routing.expect_leaders(cx.now);
     }
-    owners.replicas.apply(cx, applied);
+    owners
+        .replicas
+        .apply_or_defer(cx, applied, &mut owners.metadata.backlog);
 }
 
 fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEvent) {

@@ -24,6 +24,7 @@ impl Shard {
         let (core, queries, policies) = (&mut self.core, &mut self.queries, &mut self.policies);
         match message {
             Message::Metadata(batch) => self.owners.metadata.receive(batch),
+            Message::MetadataSlice => self.step_backlog(now, out),
             Message::MetadataApplied { upto } => {
                 let (owners, mut cx) = self.split(now, out);
                 owners.metadata.node().applied_by(&mut cx, from, upto);
@@ -81,6 +82,14 @@ impl Shard {
                 unreachable!("it comes from the operations thread, or with a connection")
             }
         }
+    }
+
+    fn step_backlog(&mut self, now: Now, out: &mut Outbox<Message>) {
+        let (owners, mut cx) = self.split(now, out);
+        owners
+            .replicas
+            .run_slice(&mut cx, &mut owners.metadata.backlog);
+        owners.metadata.await_backlog(&mut cx);
     }
 
     fn submit(

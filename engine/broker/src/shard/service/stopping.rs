@@ -31,7 +31,13 @@ impl Shard {
         match phase {
             Stop::Transferring(_) => self.core.replicator_mut().leave(),
             Stop::Flushing => {
-                self.split(now, out).1.fetch(Fetches::stop);
+                let (owners, mut cx) = self.split(now, out);
+                // A clean stop leaves no topic half in quarantine.
+                let backlog = &mut owners.metadata.backlog;
+                while !backlog.jobs.is_empty() {
+                    owners.replicas.run_slice(&mut cx, backlog);
+                }
+                cx.fetch(Fetches::stop);
                 self.core.store.shutdown(now, out.disk());
             }
             Stop::Stopped => {

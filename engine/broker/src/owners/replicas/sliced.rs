@@ -1,0 +1,134 @@
+//! Opens, configures and closes many logs a few at a time. `metadata/backlog` has the rules.
+
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+
+use highwater_meta::Topic;
+use highwater_meta::image::Effect;
+use highwater_store::LogId;
+
+use super::{
+    Replicas, apply_expirations, configure_log, known_topic, quarantine_entry, reconfigure, remove,
+    write_note,
+};
+use crate::base::partition_table::Owner;
+use crate::base::quarantine::Reason;
+use crate::core::Core;
+use crate::owners::metadata::Applied;
+use crate::owners::metadata::backlog::{Action, Backlog, may_lag, slice_partitions};
+use crate::owners::scrubbing::request_scrub;
+use crate::parts::context::Context;
+
+impl Replicas {
+    /// Follows one record of the metadata, but leaves to the backlog the logs that it takes.
+    pub(crate) fn apply_or_defer(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut applied: Applied,
+        backlog: &mut Backlog,
+    ) {
+        if !may_lag(cx.core) {
+            return self.apply(cx, applied);
+        }
+
+        if let Effect::Open { topic, from, to } = &mut applied.effect {
+            let topic = known_topic(cx, *topic);
+            let core = &mut *cx.core;
+            if backlog.defer(core, Action::Open, &topic, *from..*to) {
+                let is_here =
+                    |it: &u32| core.image.core_of(&topic, *it, core.cores) == Some(core.id);
+                core.table
+                    .vacate(&core.image, &topic, (*from..*to).filter(is_here));
+                // Only the topic itself is announced now.
+                *to = *from;
+            }
+        } else if matches!(applied.effect, Effect::ReconfigureBroker) && applied.changes_settings {
+            applied.changes_settings = false;
+            follow_defaults(cx, backlog);
+        }
+        self.apply(cx, applied);
+    }
+
+    /// Does one slice of the backlog's jobs.
+    pub(crate) fn run_slice(&mut self, cx: &mut Context<'_>, backlog: &mut Backlog) {
+        let mut room = slice_partitions(cx.core);
+        while room > 0
+            && let Some(mut job) = backlog.jobs.pop_front()
+        {
+            // A later record of the batch may have deleted it.
+            let Some(topic) = cx.core.image.topic(job.topic).cloned() else {
+                continue;
+            };
+
+            let count = job.partitions.len().min(room);
+            let from = job.partitions.start;
+            job.partitions.start += count as u32;
+            self.perform(cx, &mut job.action, &topic, from..job.partitions.start);
+
+            // Each topic costs this core as much as a log, even if it has none here.
+            room = room.saturating_sub(count + cx.core.cores);
+            if !job.partitions.is_empty() {
+                backlog.jobs.push_front(job);
+            }
+        }
+    }
+
+    fn perform(
+        &mut self,
+        cx: &mut Context<'_>,
+        action: &mut Action,
+        topic: &Topic,
+        partitions: Range<u32>,
+    ) {
+        match action {
+            Action::Open => self.create_logs(cx, topic, partitions),
+            Action::Configure => {
+                if partitions.start == 0 {
+                    cx.core.table.put(&cx.core.image, topic, &[]);
+                }
+                for (number, log) in logs_of(cx.core, topic, partitions) {
+                    configure_log(cx, topic, topic.partition(number), log);
+                }
+            }
+            // The record itself then removes offline partitions, and schedules the end of the quarantine.
+            Action::Close {
+                decided_ms,
+                has_note,
+            } => {
+                let quarantine = quarantine_entry(cx, Reason::Deleted, topic.id, *decided_ms);
+                let logs = logs_of(cx.core, topic, partitions);
+                let mut has_data = false;
+                for (number, _) in &logs {
+                    has_data |= remove(cx, topic, *number, quarantine);
+                }
+                let closed = logs.iter().map(|(number, _)| *number);
+                cx.core.table.vacate(&cx.core.image, topic, closed);
+
+                if let Some(entry) = quarantine.filter(|_| has_data && !*has_note) {
+                    *has_note = true;
+                    write_note(cx, topic, entry);
+                }
+            }
+        }
+    }
+}
+
+fn follow_defaults(cx: &mut Context<'_>, backlog: &mut Backlog) {
+    let all = cx.core.image.topics_by_id().into_iter();
+    let at_once = all.filter(|it| !backlog.defer(cx.core, Action::Configure, it, 0..it.partitions));
+    for topic in Vec::from_iter(at_once.cloned()) {
+        reconfigure(cx, &topic);
+    }
+    apply_expirations(cx);
+    request_scrub(cx.core);
+}
+
+fn logs_of(core: &Core, topic: &Topic, partitions: Range<u32>) -> Vec<(u32, LogId)> {
+    let log_of = |number| match core.owner_of(topic.id, number as i32)? {
+        Owner::Here(log) => Some((number, log)),
+        Owner::Offline | Owner::Elsewhere(_) | Owner::OtherNode => None,
+    };
+    partitions.filter_map(log_of).collect()
+}
