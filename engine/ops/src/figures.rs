@@ -38,7 +38,7 @@ pub enum Question {
         topics_max: usize,
         partitions_max: usize,
     },
-    /// Its partitions of one topic, at most `partitions_max` from number `from` on.
+    /// Its partitions of one topic, among the `partitions_max` numbers from `from` on.
     Partitions {
         topic: String,
         from: u32,

@@ -323,24 +323,24 @@ impl Shard {
         figures
     }
 
+    /// A page looks at `partitions_max` indexes of the topic, so it may be empty and yet not the last.
     fn partition_figures(&self, topic: &str, from: u32, partitions_max: usize) -> Answer {
         let entry = self.core.table.by_name(topic);
-        let online = entry.iter().flat_map(|entry| entry.local_logs());
-        let online = online.map(|(partition, log)| (partition, Ok(log)));
-        let offline = entry.iter().flat_map(|entry| entry.local_offline());
-        let offline = offline.map(|(partition, reason)| (partition, Err(reason)));
-        let all = online.chain(offline);
-        let mut all: Vec<_> = all.filter(|(partition, _)| *partition >= from).collect();
-        all.sort_by_key(|(partition, _)| *partition);
-        let next = all.get(partitions_max).map(|(partition, _)| *partition);
-        let first = all.into_iter().take(partitions_max);
-        let partitions = first
-            .map(|(partition, log)| match log {
-                Ok(log) => self.partition(partition, log),
-                Err(reason) => offline_partition(&self.core, partition, reason),
-            })
-            .collect();
-        Answer::Partitions { partitions, next }
+        let mut indexes = from..entry.map_or(0, |entry| entry.partitions());
+        let page = indexes.by_ref().take(partitions_max).filter_map(|index| {
+            match entry?.owner(index as i32, self.core.cores)? {
+                Owner::Here(log) => Some(self.partition(index, log)),
+                Owner::Offline => {
+                    let reason = entry?.offline_reason(index as i32)?;
+                    Some(offline_partition(&self.core, index, reason))
+                }
+                Owner::Elsewhere(_) | Owner::OtherNode => None,
+            }
+        });
+        Answer::Partitions {
+            partitions: page.collect(),
+            next: indexes.next(),
+        }
     }
 
     fn partition(&self, partition: u32, log: LogId) -> PartitionFigures {

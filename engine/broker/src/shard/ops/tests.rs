@@ -184,3 +184,26 @@ fn the_timestamp_of_an_offset_is_that_of_its_record_and_not_of_its_batch() {
     let known = [30, 10, 20, 5, 50, 40].map(NextRecord::At);
     assert_eq!(timestamps(1), [&known[..], &[NextRecord::Absent]].concat());
 }
+
+#[test]
+fn a_page_of_partitions_looks_only_at_its_own_indexes() {
+    let mut node = TestNode::new(2, &[("orders", 7)]);
+    let mut page = |from| {
+        let question = Question::Partitions {
+            topic: "orders".to_owned(),
+            from,
+            partitions_max: 3,
+        };
+        let Answer::Partitions { partitions, next } = ask(&mut node, 0, question) else {
+            panic!("not partitions");
+        };
+        (
+            Vec::from_iter(partitions.iter().map(|it| it.partition)),
+            next,
+        )
+    };
+    assert_eq!(page(0), (vec![0, 2], Some(3)));
+    assert_eq!(page(3), (vec![4], Some(6)));
+    assert_eq!(page(6), (vec![6], None));
+    assert_eq!(page(9), (vec![], None));
+}
