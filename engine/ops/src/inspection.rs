@@ -108,6 +108,7 @@ impl Default for Latencies {
 
 impl Latencies {
     /// Durations outside the range count at its ends.
+    #[inline]
     pub fn add(&mut self, ns: u64, count: u64) {
         let ns = ns.clamp(1 << 10, (1 << 36) - 1);
         let power = ns.ilog2() as usize;

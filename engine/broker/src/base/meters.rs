@@ -6,7 +6,6 @@
 
 mod slowest;
 
-use hdrhistogram::Histogram;
 use highwater_base::Now;
 use highwater_ops::figures::{ApiRequests, Distribution, Times};
 use highwater_ops::inspection::Latencies;
@@ -16,47 +15,24 @@ use self::slowest::Slowest;
 
 /// API keys that are counted lie below it.
 const API_KEYS_MAX: usize = 128;
-/// What is shorter counts as this.
-const SHORTEST_NS: u64 = 1_000;
-/// What is longer counts as this.
-const LONGEST_NS: u64 = 60_000_000_000;
-const SIGNIFICANT_DIGITS: u8 = 2;
 
-/// Times of one kind.
-#[derive(Debug)]
+/// Times of one kind. They are counted in the buckets of their readers, so reading is a copy.
+#[derive(Debug, Default)]
 pub struct Timer {
-    histogram: Histogram<u64>,
-    sum_ns: u64,
-}
-
-impl Default for Timer {
-    fn default() -> Timer {
-        let histogram = Histogram::new_with_bounds(SHORTEST_NS, LONGEST_NS, SIGNIFICANT_DIGITS)
-            .expect("the bounds are in order");
-        Timer {
-            histogram,
-            sum_ns: 0,
-        }
-    }
+    for_metrics: Distribution,
+    for_console: Box<Latencies>,
 }
 
 impl Timer {
     /// Counts a time.
     pub fn record(&mut self, took_ns: u64) {
-        self.histogram.saturating_record(took_ns);
-        self.sum_ns = self.sum_ns.saturating_add(took_ns);
+        self.for_metrics.add(took_ns, 1);
+        self.for_metrics.sum_ns = self.for_metrics.sum_ns.saturating_add(took_ns);
+        self.for_console.add(took_ns, 1);
     }
 
     fn distribution(&self) -> Distribution {
-        let mut times = Distribution::default();
-        for step in self.histogram.iter_recorded() {
-            // The lowest value of the step: the highest would move a time that is exactly the end
-            // of a bucket into the next one.
-            let value_ns = self.histogram.lowest_equivalent(step.value_iterated_to());
-            times.add(value_ns, step.count_at_value());
-        }
-        times.sum_ns = self.sum_ns;
-        times
+        self.for_metrics.clone()
     }
 }
 
@@ -198,14 +174,7 @@ impl Meters {
             &self.produce_replication,
             &self.produce_reply,
         ]
-        .map(|timer| {
-            let mut times = Latencies::default();
-            timer
-                .histogram
-                .iter_recorded()
-                .for_each(|it| times.add(it.value_iterated_to(), it.count_at_value()));
-            times
-        })
+        .map(|timer| Latencies::clone(&timer.for_console))
     }
 
     /// All times.
@@ -233,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_reach_their_bucket_within_a_percent() {
+    fn times_reach_their_bucket() {
         let mut timer = Timer::default();
         for took_ns in [0, 9_000, 10_000, 12_000, 2_000_000, 90_000_000_000] {
             timer.record(took_ns);

@@ -38,6 +38,7 @@ pub struct Distribution {
 
 impl Distribution {
     /// Adds `count` times of `value_ns`.
+    #[inline]
     pub fn add(&mut self, value_ns: u64, count: u64) {
         let at = LADDER_NS.partition_point(|end| *end < value_ns);
         if let Some(bucket) = self.buckets.get_mut(at) {
