@@ -5,6 +5,7 @@
 //! time as it is measured here.
 
 mod slowest;
+pub mod turns;
 
 use highwater_base::Now;
 use highwater_ops::figures::{ApiRequests, Distribution, Times};
@@ -12,6 +13,7 @@ use highwater_ops::inspection::Latencies;
 use highwater_wire::ApiKey;
 
 use self::slowest::Slowest;
+use self::turns::Turns;
 
 /// API keys that are counted lie below it.
 const API_KEYS_MAX: usize = 128;
@@ -86,8 +88,7 @@ pub struct Meters {
     pub fetch_wait: Timer,
     pub barrier: Timer,
     turn: Timer,
-    /// The first input of the turn.
-    turn_began_ns: Option<u64>,
+    pub turns: Turns,
     requests: [u64; API_KEYS_MAX],
 }
 
@@ -113,7 +114,7 @@ impl Default for Meters {
             fetch_wait: Timer::default(),
             barrier: Timer::default(),
             turn: Timer::default(),
-            turn_began_ns: None,
+            turns: Turns::default(),
             requests: [0; API_KEYS_MAX],
         }
     }
@@ -124,7 +125,6 @@ impl Meters {
     pub fn input(&mut self, now: Now) {
         self.now_ns = now.monotonic_ns;
         self.arrived_ns = now.monotonic_ns;
-        self.turn_began_ns.get_or_insert(now.monotonic_ns);
     }
 
     /// When the last input came.
@@ -135,8 +135,8 @@ impl Meters {
     /// The turn ends.
     pub fn end_turn(&mut self, now: Now) {
         self.now_ns = now.monotonic_ns;
-        if let Some(began_ns) = self.turn_began_ns.take() {
-            self.turn.record(now.monotonic_ns.saturating_sub(began_ns));
+        if let Some(took_ns) = self.turns.end(now.monotonic_ns) {
+            self.turn.record(took_ns);
         }
     }
 
@@ -220,8 +220,8 @@ mod tests {
             wall_ms: 0,
         };
         let mut meters = Meters::default();
-        meters.input(at(1_000_000));
-        meters.input(at(2_000_000));
+        meters.turns.input(1_000_000, turns::Work::Disk);
+        meters.turns.input(2_000_000, turns::Work::Timers);
         meters.end_turn(at(4_000_000));
         meters.end_turn(at(9_000_000));
         let turn = meters.times().turn;

@@ -3,6 +3,7 @@
 mod effects;
 mod messages;
 mod stopping;
+mod work;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use highwater_wire::ApiKey;
 
 use crate::base::connection::Connection;
 use crate::base::message::Message;
+use crate::base::meters::turns::Work;
 use crate::base::request::Admission;
 use crate::base::shutdown::Stop;
 use crate::core::freshness::excludes_connection;
@@ -135,13 +137,14 @@ impl Service for Shard {
         frame: &Frame<'_>,
         out: &mut Outbox<Message>,
     ) -> FrameVerdict {
-        self.input(now);
         if self.owners.member.has(connection) {
+            self.begin(now, Work::Replication);
             let (owners, mut cx) = self.split(now, out);
             let verdict = owners.member.receive(&mut cx, connection, frame);
             self.drain(now, out);
             return verdict;
         }
+        self.begin(now, work::of_request(frame));
         if self.core.is_joining() {
             let reason = "this node has not joined its cluster yet";
             return FrameVerdict::Close(CloseReason::new(reason));
@@ -180,7 +183,7 @@ impl Service for Shard {
     }
 
     fn on_datagram(&mut self, now: Now, from: SocketAddr, bytes: &[u8], out: &mut Outbox<Message>) {
-        self.input(now);
+        self.begin(now, Work::Replication);
         if let Some(message) = highwater_gossip::discovery::Message::decode(bytes) {
             let (owners, mut cx) = self.split(now, out);
             return discovery::receive(
@@ -256,7 +259,7 @@ impl Service for Shard {
         _reason: &CloseReason,
         out: &mut Outbox<Message>,
     ) {
-        self.input(now);
+        self.begin(now, Work::Other);
         if self.owners.member.remove(connection) {
             self.replicate(now, out, |replicator, step| {
                 replicator.closed(step, connection)
@@ -316,7 +319,7 @@ impl Service for Shard {
     }
 
     fn on_disk(&mut self, now: Now, completion: DiskCompletion, out: &mut Outbox<Message>) {
-        self.input(now);
+        self.begin(now, Work::Disk);
         let store = &mut self.core.store;
         store.complete(now, completion, out.disk(), &mut self.events);
         let barrier = &mut self.core.meters.barrier;
@@ -325,7 +328,7 @@ impl Service for Shard {
     }
 
     fn on_message(&mut self, now: Now, from: CoreId, message: Message, out: &mut Outbox<Message>) {
-        self.input(now);
+        self.begin(now, work::of_message(&message));
         self.dispatch_message(now, from, message, out);
         self.drain(now, out);
     }
@@ -337,7 +340,7 @@ impl Service for Shard {
         message: Message,
         out: &mut Outbox<Message>,
     ) {
-        self.input(now);
+        self.begin(now, work::of_message(&message));
         let Message::Ops(question) = message else {
             assert!(
                 matches!(message, Message::Bucket(_)),
@@ -349,12 +352,12 @@ impl Service for Shard {
     }
 
     fn on_bad_range(&mut self, now: Now, file: FileId, position: u64, out: &mut Outbox<Message>) {
-        self.input(now);
+        self.begin(now, Work::Other);
         self.fetches.bad_range(&mut self.core, file, position, out);
     }
 
     fn on_timer(&mut self, now: Now, out: &mut Outbox<Message>) {
-        self.input(now);
+        self.begin(now, Work::Timers);
         self.core.store.tick(now, out.disk(), &mut self.events);
         self.drain(now, out);
         self.split(now, out).1.fetch(Fetches::expire);
@@ -423,7 +426,7 @@ impl Service for Shard {
         if self.core.unpacking.is_waiting() {
             self.unpack_on(now, out);
         }
-        self.core.meters.end_turn(now);
+        work::end_turn(&mut self.core, now);
         let (owners, mut cx) = self.split(now, out);
         if cx.queues.deadline_ns.is_some_and(|it| now.reached(it)) {
             cx.queues.run(now, cx.core, cx.policies, cx.queries, cx.out);
@@ -466,7 +469,7 @@ impl Service for Shard {
     }
 
     fn on_shutdown(&mut self, now: Now, out: &mut Outbox<Message>) {
-        self.input(now);
+        self.begin(now, Work::Other);
         match self.core.replicator.as_ref().and_then(Replicator::member) {
             Some(_) => self.enter(now, Stop::draining(now), out),
             None => self.enter(now, Stop::Flushing, out),
@@ -496,6 +499,13 @@ fn is_produce(frame: &Frame<'_>) -> bool {
 }
 
 impl Shard {
+    /// An input begins, and the time until the next one counts as `work`.
+    #[inline]
+    fn begin(&mut self, now: Now, work: Work) {
+        self.input(now);
+        self.core.meters.turns.input(now.monotonic_ns, work);
+    }
+
     /// Handles the queued effects, and then the committed metadata. Handlers only add to the queue, so none
     /// is entered twice, and each metadata record sees all the effects of the one before it.
     #[inline]
