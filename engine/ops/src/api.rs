@@ -71,6 +71,7 @@ fn routes() -> Vec<(&'static str, Routed)> {
         ("/in-sync", get(in_sync)),
         ("/v1/node", get(node)),
         ("/v1/cores", get(cores)),
+        ("/v1/slow-requests", get(slow_requests)),
         ("/v1/topics", get(topics)),
         ("/v1/topics/{name}", get(topic)),
         ("/v1/connections", get(connections)),
@@ -205,6 +206,11 @@ async fn node(Extension(view): Extension<View>) -> Answered {
 async fn cores(Extension(view): Extension<View>) -> Answered {
     let cores = collect::core_figures(view.cores()?).await?;
     Ok(Json(json!({"cores": cores, "bucket_ends_ns": LADDER_NS})).into_response())
+}
+
+async fn slow_requests(Extension(view): Extension<View>) -> Answered {
+    let requests = collect::slow_requests(view.cores()?).await?;
+    Ok(Json(json!({"requests": requests})).into_response())
 }
 
 /// A page of a list by name.

@@ -4,12 +4,14 @@
 //! answers. One that takes longer makes the whole answer fail with its number: figures without one
 //! of the cores would look like a node that does less.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_security::acl::ResourceType;
 use tokio::sync::oneshot;
 
+use crate::figures::slow::SlowRequest;
 use crate::figures::{
     Answer, ConnectionFigures, CoreFigures, DamageFigures, OpenQuestion, PartitionFigures,
     Question, TopicFigures,
@@ -235,4 +237,53 @@ pub async fn connections(cores: &dyn Cores) -> Result<Vec<ConnectionFigures>, Si
         _ => None,
     });
     Ok(lists.flatten().collect())
+}
+
+/// The slow produce requests that the cores have kept, the slowest first.
+///
+/// # Errors
+/// A core that does not answer.
+pub async fn slow_requests(cores: &dyn Cores) -> Result<Vec<SlowRequest>, Silent> {
+    let mut all = Vec::new();
+    for answer in query_all(cores, &Question::SlowRequests).await? {
+        if let Answer::SlowRequests(requests) = answer {
+            all.extend(requests);
+        }
+    }
+    all.sort_by_key(|request| Reverse(request.delay_ns()));
+    Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct TwoCores;
+
+    impl Cores for TwoCores {
+        fn count(&self) -> u16 {
+            2
+        }
+
+        fn send(&self, core: u16, question: OpenQuestion) -> bool {
+            let requests = ["open", "secret"].map(|topic| SlowRequest {
+                topic: topic.to_owned(),
+                total_ns: core.into(),
+                ..SlowRequest::default()
+            });
+            question.answer(Answer::SlowRequests(requests.into()));
+            true
+        }
+
+        fn sees(&self, _: ResourceType, name: &str) -> bool {
+            name == "open"
+        }
+    }
+
+    #[tokio::test]
+    async fn slow_requests_are_sorted_and_only_of_visible_topics() {
+        let requests = slow_requests(&TwoCores).await.expect("both respond");
+        let found = Vec::from_iter(requests.iter().map(|it| (&*it.topic, it.total_ns)));
+        assert_eq!(found, [("open", 1), ("open", 0)]);
+    }
 }

@@ -6,6 +6,7 @@
 pub mod compaction;
 mod distribution;
 mod groups;
+pub mod slow;
 pub mod tier;
 pub mod transactions;
 
@@ -31,6 +32,8 @@ pub enum Question {
     Inspect(crate::inspection::Inspect),
     /// Its own figures.
     Core,
+    /// Its slowest produce requests of the last minutes.
+    SlowRequests,
     /// Its share of the topics in name order from `from` on: at most `topics_max`, and no further
     /// topic once `partitions_max` of its partitions were looked at.
     Topics {
@@ -101,6 +104,7 @@ pub enum Answer {
     Access(Box<crate::access::AccessRules>),
     Found(crate::inspection::Found),
     Core(Box<CoreFigures>),
+    SlowRequests(Vec<slow::SlowRequest>),
     Topics {
         topics: Vec<TopicFigures>,
         /// Where the next page begins.

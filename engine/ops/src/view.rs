@@ -84,6 +84,7 @@ pub(crate) fn filtered(cores: &dyn Cores, mut answer: Answer) -> Answer {
     };
     match &mut answer {
         Answer::Core(figures) => figures.slowest.retain(|it| sees(&it.topic)),
+        Answer::SlowRequests(requests) => requests.retain(|it| sees(&it.topic)),
         Answer::Topics { topics, .. } => topics.retain(|it| sees(&it.name)),
         Answer::Damage { damage, .. } => damage.partitions.retain(|it| sees(&it.topic)),
         Answer::Groups(page) => page.groups.retain_mut(keep),

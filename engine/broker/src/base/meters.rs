@@ -4,16 +4,22 @@
 //! times are differences of those. A part of a request that begins and ends with one input takes no
 //! time as it is measured here.
 
+mod minutes;
 mod slowest;
+pub mod trace;
 pub mod turns;
+mod writes;
 
 use highwater_base::Now;
 use highwater_ops::figures::{ApiRequests, Distribution, Times};
 use highwater_ops::inspection::Latencies;
 use highwater_wire::ApiKey;
 
+use self::minutes::SlowestByMinute;
 use self::slowest::Slowest;
+use self::trace::SlowProduce;
 use self::turns::Turns;
+use self::writes::PendingWrites;
 
 /// API keys that are counted lie below it.
 const API_KEYS_MAX: usize = 128;
@@ -66,6 +72,7 @@ impl PartitionMeter {
 pub struct Meters {
     /// The moment of the input that is being stepped.
     pub now_ns: u64,
+    pub wall_ms: i64,
     /// When the request that is being handled arrived, here or on the core it came over.
     pub arrived_ns: u64,
     pub deferrals: u64,
@@ -81,6 +88,8 @@ pub struct Meters {
     pub produce_replication: Timer,
     pub produce_reply: Timer,
     pub slowest: Slowest,
+    pub slow_produces: SlowestByMinute<SlowProduce>,
+    pub writes: PendingWrites,
     pub fetch: Timer,
     pub fetch_queue: Timer,
     pub fetch_disk: Timer,
@@ -96,6 +105,7 @@ impl Default for Meters {
     fn default() -> Meters {
         Meters {
             now_ns: 0,
+            wall_ms: 0,
             arrived_ns: 0,
             deferrals: 0,
             total: PartitionMeter::default(),
@@ -107,6 +117,8 @@ impl Default for Meters {
             produce_replication: Timer::default(),
             produce_reply: Timer::default(),
             slowest: Slowest::default(),
+            slow_produces: SlowestByMinute::default(),
+            writes: PendingWrites::default(),
             fetch: Timer::default(),
             fetch_queue: Timer::default(),
             fetch_disk: Timer::default(),
@@ -124,6 +136,7 @@ impl Meters {
     /// An input begins.
     pub fn input(&mut self, now: Now) {
         self.now_ns = now.monotonic_ns;
+        self.wall_ms = now.wall_ms;
         self.arrived_ns = now.monotonic_ns;
     }
 

@@ -17,6 +17,7 @@ mod producers;
 mod queued;
 #[cfg(test)]
 mod sequence_tests;
+mod slow;
 mod timeouts;
 mod unverified;
 pub mod waiting;
@@ -174,6 +175,7 @@ impl Produces {
         let mut pending = spare.unwrap_or_else(|| PendingProduce::new(origin, acks));
         (pending.origin, pending.acks, pending.deadline_ns) = (origin, acks, None);
         pending.arrived_ns = core.meters.arrived_ns;
+        pending.busy_since_ns = core.meters.turns.busy_since_ns(pending.arrived_ns);
         pending
     }
 
@@ -390,6 +392,9 @@ impl Produces {
             core.meters.total.count_in(records, bytes);
             let waited_ns = core.meters.since(pending.arrived_ns);
             core.meters.produce_queue.record(waited_ns);
+            pending
+                .trace
+                .add_append(bytes as u64, core.meters.writes.bytes());
         }
         let result = &mut pending.results[place.index as usize];
         result.base_offset = appended.base_offset.0;

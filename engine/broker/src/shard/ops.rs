@@ -8,6 +8,7 @@ mod cluster;
 mod damage;
 mod groups;
 mod inspection;
+mod slow;
 #[cfg(test)]
 mod tests;
 
@@ -111,6 +112,7 @@ impl Shard {
                 None => return self.owners.inbox.collector = Some(open),
             },
             Question::Core => Answer::Core(Box::new(self.core_figures(now, gauges))),
+            Question::SlowRequests => Answer::SlowRequests(slow::requests(&self.core, now)),
             Question::Topics {
                 from,
                 topics_max,
@@ -128,13 +130,10 @@ impl Shard {
                 from,
                 partitions_max,
                 listed_max,
-            } => damage_figures(
-                &self.core,
-                self.owners.metadata.log_id(),
-                from,
-                *partitions_max,
-                *listed_max,
-            ),
+            } => {
+                let metadata = self.owners.metadata.log_id();
+                damage_figures(&self.core, metadata, from, *partitions_max, *listed_max)
+            }
             Question::Groups {
                 after,
                 groups_max,

@@ -320,6 +320,7 @@ impl Service for Shard {
 
     fn on_disk(&mut self, now: Now, completion: DiskCompletion, out: &mut Outbox<Message>) {
         self.begin(now, Work::Disk);
+        self.core.meters.writes.complete(&completion);
         let store = &mut self.core.store;
         store.complete(now, completion, out.disk(), &mut self.events);
         let barrier = &mut self.core.meters.barrier;
@@ -466,6 +467,7 @@ impl Service for Shard {
             self.produces.end_turn(&self.core, out);
         }
         self.core.connections.end_turn();
+        self.core.meters.writes.issue(out.disk());
     }
 
     fn on_shutdown(&mut self, now: Now, out: &mut Outbox<Message>) {

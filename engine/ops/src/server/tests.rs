@@ -178,6 +178,7 @@ impl Cores for TestCores {
                     .collect(),
                 next: None,
             },
+            Question::SlowRequests => Answer::SlowRequests(Vec::new()),
             Question::Connections { .. } => Answer::Connections(Vec::new()),
             Question::Damage {
                 from, listed_max, ..

@@ -8,6 +8,7 @@ use highwater_wire::current_leader::CurrentLeader;
 use highwater_wire::produce_response::{ProduceResponseEncoder, ProducedPartition};
 
 use super::pending::{PendingProduce, topic_hash};
+use super::slow;
 use crate::base::connection::{Answer, Connection};
 use crate::base::message::{Message, ProduceResult};
 use crate::base::rejections::{Stream, is_retried};
@@ -33,6 +34,7 @@ pub(super) fn answer(
     }
     let took_ns = core.meters.since(pending.arrived_ns);
     core.meters.produce.record(took_ns);
+    slow::consider(core, pending);
     if let Some(connection) = core.connections.get_mut(request.connection) {
         let client = &mut connection.client;
         client.answered_ns.get_or_insert(core.meters.now_ns);
@@ -67,20 +69,11 @@ pub(super) fn answer(
     core.complete_bytes(request, bytes, out);
 }
 
-/// Disk and replication are those of the slowest partition. All other time in the broker counts as queue.
+/// The stages in microseconds, as a response carries them.
 fn stage_times(pending: &PendingProduce, took_ns: u64) -> [i32; 3] {
-    let (storing_ns, replication_ns) = pending
-        .results
-        .iter()
-        .map(|it| it.storing_ns)
-        .max()
-        .unwrap_or_default();
-    [
-        took_ns.saturating_sub(storing_ns),
-        storing_ns - replication_ns,
-        replication_ns,
-    ]
-    .map(|ns| i32::try_from(ns / 1000).unwrap_or(i32::MAX))
+    let stages = slow::stages(pending, took_ns);
+    [stages.queue_ns, stages.disk_ns, stages.replication_ns]
+        .map(|ns| i32::try_from(ns / 1000).unwrap_or(i32::MAX))
 }
 
 /// Chooses the errors that this connection's client handles safely, and records the rejections.

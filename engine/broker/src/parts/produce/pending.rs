@@ -8,6 +8,7 @@ use highwater_store::LogId;
 use highwater_wire::Acks;
 
 use crate::base::message::{Forward, ProduceResult};
+use crate::base::meters::trace::Trace;
 use crate::base::rejections::Sequenced;
 use crate::base::request::Request;
 use crate::base::slab::Key;
@@ -47,6 +48,9 @@ pub struct PendingProduce {
     pub deadline_ns: Option<u64>,
     /// When the request arrived at the core its client is connected to.
     pub arrived_ns: u64,
+    /// Since when this core had been busy at that moment. Never after `arrived_ns`.
+    pub busy_since_ns: u64,
+    pub trace: Trace,
     pub wants_stage_times: bool,
     /// Until when its connection is paused for compaction; usually zero.
     pub paused_until_ns: u64,
@@ -70,6 +74,8 @@ impl PendingProduce {
             acks,
             deadline_ns: None,
             arrived_ns: 0,
+            busy_since_ns: 0,
+            trace: Trace::default(),
             wants_stage_times: false,
             paused_until_ns: 0,
             missing: 0,
@@ -91,6 +97,7 @@ impl PendingProduce {
     /// Makes it ready for another request; its memory stays.
     pub fn clear(&mut self) {
         self.paused_until_ns = 0;
+        self.trace = Trace::default();
         self.topics.clear();
         self.names.clear();
         self.results.clear();

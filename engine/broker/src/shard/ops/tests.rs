@@ -1,6 +1,7 @@
 //! What a node in memory tells the operations thread.
 
 use highwater_groups::{OFFSETS_TOPIC, offsets_partition};
+use highwater_ops::figures::slow::SlowRequest;
 use highwater_ops::figures::{CoreFigures, GroupDetail, GroupPlace, GroupsPage, NextRecord};
 use highwater_ops::{Answer, OpenQuestion, Question};
 use highwater_port::{CoreGauges, Outbox, Service};
@@ -11,7 +12,7 @@ use highwater_wire::records::RecordBatchBuilder;
 use highwater_wire::{ApiKey, Array};
 
 use crate::base::message::Message;
-use crate::testing::TestNode;
+use crate::testing::{PRODUCE_TIMEOUT_MS, TestNode, batch};
 
 const OFFSETS_PARTITIONS: u32 = 4;
 const COMMIT: i16 = 8;
@@ -206,4 +207,60 @@ fn a_page_of_partitions_looks_only_at_its_own_indexes() {
     assert_eq!(page(3), (vec![4], Some(6)));
     assert_eq!(page(6), (vec![6], None));
     assert_eq!(page(9), (vec![], None));
+}
+
+/// Those of the first core, the slowest first.
+fn slow_requests(node: &mut TestNode) -> Vec<SlowRequest> {
+    let Answer::SlowRequests(mut requests) = ask(node, 0, Question::SlowRequests) else {
+        panic!("not slow requests");
+    };
+    requests.sort_by_key(|it| std::cmp::Reverse(it.total_ns));
+    requests
+}
+
+/// A client of the first core produces twice to a partition of `owner`, whose disk and timers are slow.
+fn assert_slow_request_is_explained(owner: usize) {
+    let mut node = node();
+    let (client, records) = (node.connect(0), batch(100));
+    node.hold_disk(owner);
+    for _ in 0..2 {
+        node.produce(0, client, owner as i32, -1, &records);
+        node.settle();
+        node.pass_ms(10);
+    }
+    let now = node.now;
+    node.shard(owner).on_timer(now, &mut Outbox::default());
+    node.now.monotonic_ns += 5_000_000;
+    node.settle();
+    node.release_disk(owner);
+
+    let second = slow_requests(&mut node).remove(1);
+    assert_eq!((&*second.topic, second.partition), ("orders", owner as i32));
+    assert_eq!(second.stages.map(|it| it.disk_ns), Some(15_000_000));
+    assert_eq!(second.bytes, records.len() as u64);
+    assert!(second.write_bytes_ahead > 0, "the first one was pending");
+    let turn = second.longest_turn.expect("the timers took long");
+    assert_eq!(
+        (turn.core, turn.took_ns, &*turn.work),
+        (owner as u16, 5_000_000, "timers")
+    );
+}
+
+#[test]
+fn a_slow_request_has_its_stages_and_what_ran_ahead() {
+    assert_slow_request_is_explained(0);
+}
+
+#[test]
+fn a_request_that_timed_out_has_its_error_and_no_stages() {
+    let mut node = node();
+    let client = node.connect(0);
+    node.hold_disk(0);
+    node.produce(0, client, 0, -1, &batch(100));
+    node.settle();
+    node.pass_ms(PRODUCE_TIMEOUT_MS as u64);
+
+    let request = slow_requests(&mut node).remove(0);
+    assert_eq!(request.error.as_deref(), Some("REQUEST_TIMED_OUT"));
+    assert_eq!(request.stages, None);
 }
