@@ -97,4 +97,7 @@ CLUSTER = """
 ANY_EXIT_CODE = ("doctor --data-dir data --json",)
 
 # Whether these arrays have elements depends on timing, and these objects have data as keys.
-UNSTABLE_PATHS = {"top": (".slowest[]", ".clients[]"), "topic describe": (".configs.",)}
+UNSTABLE_PATHS = {
+    "top": (".slowest[]", ".slow_requests[]", ".clients[]"),
+    "topic describe": (".configs.",),
+}

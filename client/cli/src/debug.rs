@@ -34,12 +34,13 @@ const PART_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_BYTES_MAX: u64 = 16 << 20;
 /// Topics whose settings are collected.
 const TOPICS_MAX: usize = 1_000;
-const ROUTES: [&str; 8] = [
+const ROUTES: [&str; 9] = [
     "health",
     "metrics",
     "v1/node",
     "v1/config",
     "v1/cores",
+    "v1/slow-requests",
     "v1/topics",
     "v1/groups",
     "v1/connections",

@@ -15,6 +15,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use highwater_cli_base::deletions::{Forecast, PreviewDeletion};
+use highwater_ops::figures::slow::SlowRequest;
 use serde_json::{Value, json};
 
 use crate::Level::{self, Describe, Read, Write};
@@ -34,6 +35,7 @@ const ROUTES: &[(&str, &str, Level, &str)] = &[
     ("DELETE", "session", Describe, ""),
     ("GET", "cluster", Describe, ""),
     ("GET", "cluster/history", Describe, "after span"),
+    ("GET", "cluster/slow-requests", Describe, "skip limit"),
     ("GET", "cluster/moves", Describe, "skip limit"),
     ("POST", "cluster/nodes", Write, "node action force"),
     ("POST", "cluster/elections", Write, ""),
@@ -127,6 +129,7 @@ pub(crate) async fn respond(
     let outcome = match (method, path.rsplit('/').next().unwrap_or_default()) {
         ("GET", "cluster") => cluster::status(caller).await,
         ("GET", "history") => cluster::history(caller, it).await,
+        ("GET", "slow-requests") => cluster::slow_requests(caller, it).await,
         ("GET", "moves") => cluster::moves(caller, it).await,
         ("POST", "nodes") => cluster::act(caller, it).await,
         ("POST", "elections") => cluster::elect(caller).await,
@@ -197,6 +200,8 @@ tasks! {
     "status" Arguments::whole => cluster::status_here, cluster::GetStatus => cluster::Status;
     "history" Arguments::whole => cluster::history_here, cluster::GetHistory => Vec<Sample>;
     "history-copies" Arguments::whole => cluster::copies_here, cluster::GetCopies => Vec<(i32, Sample)>;
+    "slow-requests" Arguments::whole => cluster::slow_requests_here,
+        cluster::GetSlowRequests => Vec<SlowRequest>;
     "shares" Arguments::whole => topics::shares_here, topics::GetShares => topics::Shares;
     "replicas" Arguments::whole => topics::replicas_here, topics::GetReplicas => topics::Replicas;
     "offsets" Arguments::whole => records::offsets_here, records::GetOffsets => records::Offsets;

@@ -151,6 +151,20 @@ type Transaction = {
   timeout_ms: number;
   partitions: Pair[];
 };
+type SlowRequest = {
+  timestamp: number;
+  node: number;
+  core: number;
+  topic: string;
+  partition: number;
+  error: string | null;
+  bytes: number;
+  total_ns: number;
+  unread_ns: number;
+  stages: { queue_ns: number; disk_ns: number; replication_ns: number } | null;
+  longest_turn: { core: number; took_ns: number; work: string } | null;
+  write_bytes_ahead: number;
+};
 type Quota = { entity: Record<string, string | null>; quota: string; value: number };
 
 type Responses = {
@@ -162,6 +176,7 @@ type Responses = {
     members: number[];
     nodes: [number, Sample[]][];
   };
+  "cluster/slow-requests": Listing<SlowRequest>;
   "cluster/moves": Listing<Move>;
   "cluster/topics": Listing<Topic>;
   "cluster/partitions": Listing<Partition>;

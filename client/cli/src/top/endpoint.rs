@@ -4,8 +4,8 @@
 
 use crate::http::OpsClient;
 
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// A node's counters at one moment.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -21,6 +21,49 @@ pub(super) struct Sample {
     pub topics: Topics,
     #[serde(skip)]
     pub connections: Connections,
+    #[serde(skip)]
+    pub slow: SlowRequests,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct SlowRequests {
+    pub requests: Vec<SlowRequest>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(super) struct SlowRequest {
+    /// The endpoint does not send it; the view fills it in.
+    pub node: i32,
+    pub timestamp: i64,
+    pub core: u16,
+    pub topic: String,
+    pub partition: i32,
+    pub error: Option<String>,
+    pub partitions: u64,
+    pub bytes: u64,
+    pub total_ns: u64,
+    pub unread_ns: u64,
+    pub stages: Option<Stages>,
+    pub longest_turn: Option<Turn>,
+    pub write_bytes_ahead: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(super) struct Stages {
+    pub queue_ns: u64,
+    pub disk_ns: u64,
+    pub replication_ns: u64,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(super) struct Turn {
+    pub core: u16,
+    pub took_ns: u64,
+    pub work: String,
 }
 
 /// The first page, in name order.
@@ -166,6 +209,8 @@ pub(super) fn sample(agent: &OpsClient, address: &str, at_ns: u64) -> Result<Sam
         at_ns,
         topics: get(agent, address, "/v1/topics")?,
         connections: get(agent, address, "/v1/connections")?,
+        // Earlier releases lack this route.
+        slow: get(agent, address, "/v1/slow-requests").unwrap_or_default(),
         ..cores
     })
 }

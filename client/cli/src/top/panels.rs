@@ -1,12 +1,16 @@
 //! The tables of `top`, as lines. Each fits 80 columns; those of slow partitions and clients fit
 //! side by side.
 
+use super::endpoint::SlowRequest;
 use super::view::{CoreView, View};
 use crate::group::Summary;
-use crate::output::{Lean, Table, grouped, listed, or_dash, plain, size};
+use crate::output::{Lean, Table, grouped, listed, or_dash, plain, size, time_of_day};
+use crate::printable;
 
 /// Longer names lose their middle, so that the figures behind them stay on the screen.
 const NAME_CHARS_MAX: usize = 22;
+/// Slow requests in the table; `--json` has all.
+const REQUESTS_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Panel {
@@ -20,10 +24,11 @@ pub(super) enum Panel {
     Replicas,
     Peers,
     Holders,
+    Requests,
 }
 
 impl Panel {
-    pub const ALL: [Panel; 10] = [
+    pub const ALL: [Panel; 11] = [
         Panel::Nodes,
         Panel::Cores,
         Panel::Produce,
@@ -34,6 +39,7 @@ impl Panel {
         Panel::Replicas,
         Panel::Peers,
         Panel::Holders,
+        Panel::Requests,
     ];
 
     pub fn title(self) -> &'static str {
@@ -48,6 +54,7 @@ impl Panel {
             Panel::Replicas => "Under-replicated partitions",
             Panel::Peers => "Clients by id and address",
             Panel::Holders => "Largest holders",
+            Panel::Requests => "Slowest produce requests, last 5 min",
         }
     }
 
@@ -64,6 +71,7 @@ impl Panel {
             Panel::Replicas => replicas(view),
             Panel::Peers => peers(view),
             Panel::Holders => holders(view),
+            Panel::Requests => return requests(view),
         };
         plain(&table.render()).lines().map(String::from).collect()
     }
@@ -182,6 +190,44 @@ fn slowest(view: &View) -> Table {
         ]);
     }
     table
+}
+
+/// Each request has a row with its stages, and below it a line with what ran ahead of it.
+fn requests(view: &View) -> Vec<String> {
+    let headings = ["PARTITION", "UTC", "CORE", "TOTAL", "QUEUE", "DISK", "REPL"];
+    let mut table = table(&headings, 2);
+    for request in view.slow_requests.iter().take(REQUESTS_MAX) {
+        let moment = time_of_day(request.timestamp);
+        table.row(vec![
+            shortened(&format!("{}-{}", request.topic, request.partition)),
+            or_dash(moment.split(['T', '.']).nth(1)),
+            format!("{}/{}", request.node, request.core),
+            time(Some(request.total_ns)),
+            time(request.stages.map(|it| it.queue_ns)),
+            time(request.stages.map(|it| it.disk_ns)),
+            time(request.stages.map(|it| it.replication_ns)),
+        ]);
+    }
+
+    let rendered = table.render();
+    let text = plain(&rendered);
+    let mut rows = text.lines().map(String::from);
+    let mut lines = Vec::from_iter(rows.next());
+    for (row, request) in rows.zip(&view.slow_requests) {
+        lines.extend([row, causes(request)]);
+    }
+    lines
+}
+
+fn causes(request: &SlowRequest) -> String {
+    let mut causes = Vec::from_iter(request.error.clone());
+    causes.push(format!("{} ahead", size(request.write_bytes_ahead)));
+    if let Some(turn) = &request.longest_turn {
+        let took = time(Some(turn.took_ns));
+        causes.push(format!("turn {took} ({}, core {})", turn.work, turn.core));
+        causes.push(format!("unread {}", time(Some(request.unread_ns))));
+    }
+    format!("  {}", printable::line(&causes.join(", ")))
 }
 
 fn clients(view: &View) -> Table {

@@ -25,7 +25,7 @@ enum Page {
 }
 
 /// Each with its key, its name and its line in the help.
-const PAGES: [(char, &str, Page, &str); 12] = [
+const PAGES: [(char, &str, Page, &str); 13] = [
     (
         '1',
         "all",
@@ -91,6 +91,12 @@ const PAGES: [(char, &str, Page, &str); 12] = [
         "memory",
         Page::Table(Panel::Holders),
         "the principals and addresses that hold the most",
+    ),
+    (
+        't',
+        "tail",
+        Page::Table(Panel::Requests),
+        "the slowest produce requests, and what ran ahead of them",
     ),
     ('?', "help", Page::Help, "this page"),
 ];
@@ -198,7 +204,7 @@ impl Screen {
         let named = PAGES[..PAGES.len() - 1]
             .iter()
             .enumerate()
-            .skip(self.page / PAGES_NAMED * PAGES_NAMED)
+            .skip(self.page.min(PAGES.len() - 2) / PAGES_NAMED * PAGES_NAMED)
             .take(PAGES_NAMED);
         let pages = named.flat_map(|(at, (key, name, ..))| {
             let key = Span::from(format!("{key} {name}"));
@@ -261,6 +267,7 @@ mod tests {
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
+    use super::super::endpoint::{SlowRequest, Turn};
     use super::super::view::ClientView;
     use super::*;
 
@@ -269,6 +276,32 @@ mod tests {
         terminal.draw(|frame| screen.draw(frame)).expect("memory");
         let cells = terminal.backend().buffer().content().iter();
         cells.map(|cell| cell.symbol()).collect()
+    }
+
+    #[test]
+    fn a_slow_request_is_shown_with_its_cause_as_text() {
+        let turn = Turn {
+            core: 3,
+            took_ns: 45_000_000,
+            work: "compaction\x1b[2J".to_string(),
+        };
+        let request = SlowRequest {
+            topic: "orders".to_string(),
+            longest_turn: Some(turn),
+            ..SlowRequest::default()
+        };
+        let mut screen = Screen::default();
+        screen.update(View {
+            slow_requests: vec![request],
+            ..View::default()
+        });
+        screen.press(KeyCode::Char('t').into());
+        let text = drawn(&mut screen, 80, 24);
+        for part in ["orders-0", "turn 45.0 ms (compaction", "q quit"] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        let lines = Panel::Requests.lines(&screen.view);
+        assert!(!lines.concat().contains('\x1b'));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::Serialize;
 
 use super::breakdown::{self, PeerView, ReplicasView, TopicView};
-use super::endpoint::{Core, Distribution, Sample, Times};
+use super::endpoint::{Core, Distribution, Sample, SlowRequest, Times};
 use crate::group::Summary;
 
 /// The limit of the endpoint's lists.
@@ -34,6 +34,7 @@ pub(super) struct View {
     pub nodes: Vec<NodeView>,
     pub produce: Vec<StageView>,
     pub slowest: Vec<SlowView>,
+    pub slow_requests: Vec<SlowRequest>,
     pub groups: Vec<Summary>,
     pub clients: Vec<ClientView>,
     pub topics: Vec<TopicView>,
@@ -48,6 +49,18 @@ pub(super) struct HolderView {
     pub resource: String,
     pub party: String,
     pub amount: u64,
+}
+
+/// The slow requests of all nodes, the slowest first.
+fn slow_requests<'a>(samples: impl Iterator<Item = &'a Sample>) -> Vec<SlowRequest> {
+    let mut all = Vec::new();
+    for sample in samples {
+        let node = sample.node.facts.node_id;
+        let requests = sample.slow.requests.iter().cloned();
+        all.extend(requests.map(|request| SlowRequest { node, ..request }));
+    }
+    all.sort_by_key(|it| Reverse(it.total_ns.saturating_add(it.unread_ns)));
+    all
 }
 
 /// The largest holders of each node, by resource and the largest first.
@@ -265,6 +278,7 @@ impl View {
                     connections,
                 }),
         );
+        self.slow_requests = slow_requests(newest());
         self.holders = holders(newest());
         self.slowest.sort_by_key(|slow| Reverse(slow.stored_ns));
         self.clients

@@ -1,10 +1,12 @@
 //! Health, nodes, moves and elections.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use highwater_cli::node_actions::{self, NodeAction};
 use highwater_client::calls::ElectPreferredLeaders;
+use highwater_ops::figures::slow::SlowRequest;
 use highwater_ops::figures::{DamageFigures, Holder};
 use highwater_ops::inspection::{ElectionFigures, Found, Inspect, Nodes};
 use highwater_ops::{Answer, Question, cluster, collect, refusals};
@@ -54,6 +56,9 @@ pub(crate) struct GetCopies {
     after: i64,
     known_from: BTreeMap<i32, Option<i64>>,
 }
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GetSlowRequests {}
 
 /// What is wrong with the cluster and what to do, the worst first.
 fn findings(nodes: &Nodes, layout: &Layout) -> Vec<String> {
@@ -233,6 +238,31 @@ pub(super) async fn history(caller: &Caller, it: &Arguments) -> Outcome {
         "now_ms": wall_ms(), "interval_ms": crate::history::INTERVAL_MS,
         "nodes": nodes, "members": members, "warnings": found.warnings,
     }))
+}
+
+/// The caller's view leaves out the topics that it may not describe.
+pub(super) async fn slow_requests_here(
+    caller: &Caller,
+    _: GetSlowRequests,
+) -> Outcome<Vec<SlowRequest>> {
+    Ok(collect::slow_requests(&caller.view).await?)
+}
+
+pub(super) async fn slow_requests(caller: &Caller, it: &Arguments) -> Outcome {
+    let found = caller.on_all(&|_| GetSlowRequests {}).await?;
+    let mut all = Vec::new();
+    for (node, requests) in &found.results {
+        all.extend(requests.iter().map(|request| (*node, request)));
+    }
+    all.sort_by_key(|(_, request)| Reverse(request.delay_ns()));
+
+    let (page, total) = it.page(all.into_iter())?;
+    let rows = page.into_iter().map(|(node, request)| {
+        let mut row = json!(request);
+        row["node"] = node.into();
+        row
+    });
+    Ok(listing(rows.collect(), total, &found.warnings))
 }
 
 pub(super) async fn moves(caller: &Caller, it: &Arguments) -> Outcome {

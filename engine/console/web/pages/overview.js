@@ -3,9 +3,10 @@
 import { get } from "../api.js";
 import { chart } from "../chart.js";
 import { address, badge, h, muted, notice, tiles, update, warnings } from "../dom.js";
-import { bytes, count, duration, rate, sum } from "../format.js";
+import { bytes, count, duration, moment, rate, sum } from "../format.js";
 import { select, valuesOf } from "../forms.js";
 import { figure } from "../table.js";
+import { SLOW_REFRESH_MS } from "../view.js";
 
 /** @import { View } from "../view.js" */
 
@@ -175,6 +176,33 @@ function charts(view) {
   ];
 }
 
+/** @param {number | null | undefined} ns */
+const nanoseconds = (ns) => duration(ns && ns / 1e6);
+
+/** @param {View} view */
+async function slowRequests(view) {
+  return view.table(
+    "Slowest produce requests",
+    await view.list("cluster/slow-requests", {}, "slow"),
+    "No produce request was acknowledged in the last five minutes.",
+    [
+      ["Time", (it) => moment(it.timestamp)],
+      ["Partition", (it) => [`${it.topic}-${it.partition} `, it.error && badge("bad", it.error)]],
+      ["Node/core", (it) => `${it.node}/${it.core}`],
+      figure("Size", (it) => it.bytes, bytes),
+      figure("Unread", (it) => it.unread_ns, nanoseconds),
+      figure("Total", (it) => it.total_ns, nanoseconds),
+      figure("Queue", (it) => it.stages?.queue_ns, nanoseconds),
+      figure("Disk", (it) => it.stages?.disk_ns, nanoseconds),
+      figure("Replication", (it) => it.stages?.replication_ns, nanoseconds),
+      figure("Writes ahead", (it) => it.write_bytes_ahead, bytes),
+      figure("Longest turn", (it) => it.longest_turn?.took_ns, nanoseconds),
+      ["Work", ({ longest_turn: turn }) => turn && `${turn.work} on core ${turn.core}`],
+    ],
+    "slow",
+  );
+}
+
 /** @param {View} view */
 export function overviewPage(view) {
   const below = h("div");
@@ -199,5 +227,13 @@ export function overviewPage(view) {
       }),
     ];
   });
-  return [h("h1", {}, "Overview"), summary, charts(view), below];
+  const slow = view.live(() => slowRequests(view), SLOW_REFRESH_MS);
+  return [
+    h("h1", {}, "Overview"),
+    summary,
+    charts(view),
+    below,
+    h("h2", {}, "Slowest produce requests"),
+    slow,
+  ];
 }
