@@ -19,6 +19,7 @@ use highwater_wire::produce_response::RecordError;
 
 use crate::base::connection::Travelling;
 use crate::base::fetch::mail::FetchMail;
+use crate::base::meters::trace::Trace;
 use crate::base::preview::{Forecast, Proposal};
 use crate::base::request::Request;
 
@@ -140,6 +141,8 @@ pub struct Forward {
     pub arrived_ns: u64,
     pub parts: Vec<ProducePart>,
     pub results: Vec<ProduceResult>,
+    /// Returns with the results: what ran ahead of the batches on their core.
+    pub trace: Trace,
 }
 
 /// One partition's batch of a produce request.

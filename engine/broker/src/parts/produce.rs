@@ -450,10 +450,11 @@ impl Produces {
         match pending.origin {
             ProduceOrigin::Client(request) => answer(core, &request, &mut pending, out),
             ProduceOrigin::Answered => {}
-            ProduceOrigin::Core(core) => {
+            ProduceOrigin::Core(sender) => {
                 let mut forward = pending.forward.take().expect("it came with a message");
                 forward.results.append(&mut pending.results);
-                out.mail(core, Message::ProduceDone(forward));
+                forward.trace = slow::trace(core, &pending);
+                out.mail(sender, Message::ProduceDone(forward));
             }
         }
         pending.clear();

@@ -22,6 +22,15 @@ impl Trace {
         self.write_bytes_ahead = self.write_bytes_ahead.max(write_bytes_ahead);
     }
 
+    /// Adds the part of the request that another core has handled.
+    #[inline]
+    pub fn merge(&mut self, other: &Trace) {
+        self.add_append(other.bytes, other.write_bytes_ahead);
+        if let Some((core, turn)) = other.longest_turn {
+            self.add_turn(core, turn);
+        }
+    }
+
     /// Keeps the turn if it is the longest so far.
     #[inline]
     pub fn add_turn(&mut self, core: CoreId, turn: Turn) {

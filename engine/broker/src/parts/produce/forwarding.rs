@@ -7,6 +7,7 @@ use highwater_wire::Acks;
 use super::pending::ProduceOrigin;
 use super::{Produces, waiting};
 use crate::base::message::{Forward, Message, ProducePart, ProduceResult};
+use crate::base::meters::trace::Trace;
 use crate::base::partition_table::Owner;
 use crate::base::per_core::PerCore;
 use crate::base::slab::Key;
@@ -42,6 +43,7 @@ impl Forwards {
                     arrived_ns: 0,
                     parts: Vec::new(),
                     results: Vec::new(),
+                    trace: Trace::default(),
                 })
             })
         });
@@ -139,6 +141,7 @@ impl Produces {
     ) {
         let key = Key::from_ticket(forward.ticket);
         let pending = waiting(&mut self.pending, key);
+        pending.trace.merge(&forward.trace);
         let mut paused_until_ns = 0;
         for result in forward.results.drain(..) {
             paused_until_ns = paused_until_ns.max(result.paused_until_ns);

@@ -12,7 +12,8 @@ use highwater_wire::records::RecordBatchBuilder;
 use highwater_wire::{ApiKey, Array};
 
 use crate::base::message::Message;
-use crate::testing::{PRODUCE_TIMEOUT_MS, TestNode, batch};
+use crate::test_shard::batch;
+use crate::testing::{PRODUCE_TIMEOUT_MS, TestNode};
 
 const OFFSETS_PARTITIONS: u32 = 4;
 const COMMIT: i16 = 8;
@@ -221,7 +222,7 @@ fn slow_requests(node: &mut TestNode) -> Vec<SlowRequest> {
 /// A client of the first core produces twice to a partition of `owner`, whose disk and timers are slow.
 fn assert_slow_request_is_explained(owner: usize) {
     let mut node = node();
-    let (client, records) = (node.connect(0), batch(100));
+    let (client, records) = (node.connect(0), batch(&[1], 100));
     node.hold_disk(owner);
     for _ in 0..2 {
         node.produce(0, client, owner as i32, -1, &records);
@@ -256,11 +257,16 @@ fn a_request_that_timed_out_has_its_error_and_no_stages() {
     let mut node = node();
     let client = node.connect(0);
     node.hold_disk(0);
-    node.produce(0, client, 0, -1, &batch(100));
+    node.produce(0, client, 0, -1, &batch(&[1], 100));
     node.settle();
     node.pass_ms(PRODUCE_TIMEOUT_MS as u64);
 
     let request = slow_requests(&mut node).remove(0);
     assert_eq!(request.error.as_deref(), Some("REQUEST_TIMED_OUT"));
     assert_eq!(request.stages, None);
+}
+
+#[test]
+fn a_forwarded_request_has_what_ran_ahead_on_the_other_core() {
+    assert_slow_request_is_explained(1);
 }
