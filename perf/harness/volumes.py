@@ -2,7 +2,6 @@
 
 import contextlib
 import ctypes
-import fcntl
 import functools
 import os
 import re
@@ -11,7 +10,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from kit import machine, packages, waiting
+from kit import machine, packages
+from kit.loop_devices import new_loop_device
 
 from .machine import CannotMeasure
 
@@ -19,7 +19,6 @@ NAMES = ("ext4-disk", "xfs-disk", "ext4-memory", "xfs-memory")
 MIB = 1 << 20
 LIBC = ctypes.CDLL(None, use_errno=True)
 CLONE_FS, CLONE_NEWNS = 0x200, 0x20000
-LOOP_CTL_ADD, LOOP_CTL_REMOVE = 0x4C80, 0x4C81
 # Neither may punch holes into the image, or initialise itself during a measurement.
 MKFS = {
     "ext4": ("-b4096", "-Ohas_journal", "-Enodiscard,lazy_itable_init=0,lazy_journal_init=0"),
@@ -84,18 +83,6 @@ class Volume:
         options = machine.run("findmnt", "--noheadings", "--output=OPTIONS", self.path)
         cache = Path(f"/sys/block/{self.device}/queue/write_cache").read_text().strip()
         return f"{self.name}: {cache}, mounted `{options}`, with `{' '.join(features)}`"
-
-
-@contextlib.contextmanager
-def new_loop_device() -> Iterator[str]:
-    """An existing device would keep our cache mode for its next user."""
-    with open("/dev/loop-control", "rb") as control:
-        number = fcntl.ioctl(control, LOOP_CTL_ADD, -1)
-        try:
-            yield f"loop{number}"
-        finally:
-            waiting.until(lambda: LIBC.ioctl(control.fileno(), LOOP_CTL_REMOVE, number) >= 0,
-                          f"loop{number} can be removed")
 
 
 @contextlib.contextmanager

@@ -5,7 +5,6 @@ A latency divided by the drive's delay is the number of device operations in a r
 
 import contextlib
 import ctypes
-import fcntl
 import heapq
 import itertools
 import multiprocessing
@@ -14,9 +13,8 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from kit import addresses
+from kit.loop_devices import new_loop_device
 from kit.machine import run
-from kit.waiting import until
 from power_cuts import disks
 from power_cuts.fuse_file import FuseFile
 
@@ -24,7 +22,6 @@ DRIVE_BYTES = 16 << 30
 MAKE = {"ext4": "mkfs.ext4 -q -J size=64 -E lazy_journal_init=1", "xfs": "mkfs.xfs -q"}
 # As `highwater tune` recommends. Zeroing inode tables would add writes of its own.
 OPTIONS = {"ext4": "noatime,lazytime,noinit_itable", "xfs": "noatime,lazytime"}
-LOOP_ADD, LOOP_REMOVE = 0x4C80, 0x4C81
 
 
 class Controls(ctypes.Structure):
@@ -81,23 +78,9 @@ def _serve(file: FuseFile) -> None:
     file.serve(parent.sentinel)
 
 
-def _remove_loop_device(control: int, number: int) -> bool:
-    """udev may keep it open for a moment."""
-    with contextlib.suppress(OSError):
-        fcntl.ioctl(control, LOOP_REMOVE, number)
-        return True
-    return False
-
-
 def _attach(stack: contextlib.ExitStack, file: Path) -> str:
-    """Makes a new loop device, because an existing one would keep the settings afterwards."""
-    number = addresses.number("loop", range(1000, 30_000))
-    control = os.open("/dev/loop-control", os.O_RDWR)
-    stack.callback(os.close, control)
-    fcntl.ioctl(control, LOOP_ADD, number)
-    stack.callback(until, lambda: _remove_loop_device(control, number), "the device is removed")
-
-    device, queue = f"/dev/loop{number}", Path(f"/sys/block/loop{number}/queue")
+    name = stack.enter_context(new_loop_device())
+    device, queue = f"/dev/{name}", Path(f"/sys/block/{name}/queue")
     run("losetup", "--direct-io=on", device, file)
     stack.callback(run, "losetup", "--detach", device)
     (queue / "write_cache").write_text("write through")
