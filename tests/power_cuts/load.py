@@ -20,8 +20,8 @@ from kit.waiting import until
 IN_FLIGHT_MAX = 5
 CONNECTIONS = 2
 TOPIC_SECONDS_MAX = 60
-# Partitions of each topic.
-TOPIC_WIDTHS = (16, 4, 4)
+# Partitions of each topic. All but the first are created at even intervals during the load.
+TOPIC_WIDTHS = (16, 1, 2, 1, 4, 1, 1, 4, 1, 1)
 
 
 class Batch:
@@ -81,7 +81,7 @@ class Load:
         self.producer = None
 
     def create_topic(self):
-        """The next topic; returns when every partition of it answers."""
+        """The next topic; returns its partitions when each of them responds."""
         connection = Connection(*self.connections[0].socket.getpeername())
         if self.producer is None:
             self.producer = init_producer(connection)
@@ -95,6 +95,7 @@ class Load:
             )
             self.partitions.append(Partition(name, index, self.producer, self.keys))
         connection.close()
+        return self.partitions[-width:]
 
     def run(self, seconds):
         """Moods from a trickle to a flood take turns; now and then a topic appears. The first one
@@ -103,7 +104,7 @@ class Load:
         mood_ends, chosen, depth = 0.0, [], 1
         while (passed := time.monotonic() - started) < seconds:
             if self.widths and passed > seconds * (1 - len(self.widths) / len(TOPIC_WIDTHS)):
-                self.create_topic()
+                self._send_round(self.create_topic())
             if passed > mood_ends:
                 mood_ends = passed + self.rng.uniform(0.2, 0.8)
                 width = self.rng.choice((1, 2, 6, 16, len(self.partitions)))

@@ -20,6 +20,7 @@ from power_cuts.replay import Replay, copy_sparse, places
 
 DISK_BYTES = 512 << 20
 SENTENCES_MAX = 12
+FIRST_RECORD_SHARE = 0.2
 
 
 @dataclasses.dataclass(frozen=True)
@@ -53,6 +54,14 @@ class Recording:
     end: int
     partitions: list
     facts: dict
+
+    def moments(self, cuts: int, rng: random.Random) -> list[int]:
+        """The places of so many cuts, in order. Some directly follow the first acknowledgement
+        of a partition, whose files may not exist yet."""
+        firsts = sorted({one.acknowledged[0][0] for one in self.partitions if one.acknowledged})
+        chosen = rng.sample(firsts, min(len(firsts), int(cuts * FIRST_RECORD_SHARE)))
+        chosen += places(self.log, self.begin, self.end, cuts - len(chosen), rng)
+        return sorted(chosen)
 
 
 class Run:
@@ -143,7 +152,7 @@ class Run:
     def cut(self, recording, cuts):
         """Cuts the power so many times; what came of it, in sum."""
         rng = random.Random(f"cuts {self.seed}")
-        moments = places(recording.log, recording.begin, recording.end, cuts, rng)
+        moments = recording.moments(cuts, rng)
         by_identity = {
             identity(batch.bytes): (partition, batch)
             for partition in recording.partitions

@@ -1,7 +1,7 @@
 """Cuts the power under a broker, at random moments, and reads every acknowledged record.
 
 The broker runs in a virtual machine (qemu, no KVM needed) on a drive of ours that has a
-volatile cache and logs every command. Records are produced to 24 partitions, and each
+volatile cache and logs every command. Records are produced to 32 partitions, and each
 acknowledgement is noted with its place in that log. Then the disk is made as of a random moment:
 what a finished flush or a finished write-through (FUA) covers is there; every other write is there,
 is not, or is torn at a sector of 512 bytes. It is mounted here, its journal is replayed, `highwater
