@@ -44,13 +44,14 @@ def on(setup: str, *more: object) -> Any:
 
 def cut_power(
     system: Any, setup_name: str, seed: int, cuts: int, seconds: int, beside: Any = None,
-    may_lose: bool = False,
+    may_lose: bool = False, has_journal_drive: bool = False,
 ) -> tuple[Outcome, str]:
     """Returns the sum of all runs, and the broker's barrier. For `beside` see `Run`."""
     cuts = int(os.environ.get("TEST_CUTS") or cuts)
     seconds = int(os.environ.get("TEST_LOAD_SECONDS") or seconds)
     again = os.environ.get("TEST_CUT_AGAIN")
-    setup, total = Setup.named(setup_name, bool(os.environ.get("TEST_KVM"))), Outcome()
+    setup = Setup.named(setup_name, bool(os.environ.get("TEST_KVM")), has_journal_drive)
+    total = Outcome()
 
     for number, done in enumerate(range(0, cuts, CUTS_OF_A_RUN_MAX)):
         run = Run(system, setup, seed + number, seconds, print, beside, again)

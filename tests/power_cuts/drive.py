@@ -5,6 +5,9 @@ arrives, either is done. From the log `replay` makes the disk as of any moment. 
 finished late and out of order on purpose, as drives do: a flush covers the writes that were
 reported done before it arrived, and no others.
 
+The drives of one machine share a counter, and each logs a placeholder for every event of the
+others. So a place is the same moment in all their logs.
+
 It does not decide what a power cut leaves; that is `replay`. How it is reached (NVMe over TCP, a
 file) is in `nvme_tcp` and `fuse_file`.
 """
@@ -20,15 +23,15 @@ import time
 
 # kind, number of the command, offset in bytes, length in bytes; a write's data follows.
 EVENT = struct.Struct("<BIQI")
-WRITE, WRITE_THROUGH, FLUSH, DONE = range(4)
+WRITE, WRITE_THROUGH, FLUSH, DONE, ELSEWHERE = range(5)
 
 # Longest time in seconds a command takes. Long enough for commands to overlap.
 WRITE_SECONDS_MAX, FLUSH_SECONDS_MAX = 0.0008, 0.002
 
 
 def new_counter():
-    """How many events are logged: written by the drive's process, read by the load's."""
-    return multiprocessing.RawValue(ctypes.c_uint64, 0)
+    """How many events are logged: written by the drives' processes, read by the load's."""
+    return multiprocessing.Value(ctypes.c_uint64, 0)
 
 
 class Drive:
@@ -40,6 +43,7 @@ class Drive:
             self.contents = mmap.mmap(image.fileno(), self.bytes)
         self.log = open(log_path, "wb", buffering=1 << 20)
         self.counter = counter
+        self.logged = 0
         self.number = 0
         self.under_way = []  # heap of (when it is done, number, what to call then)
         self.rng = random.Random(seed)
@@ -71,6 +75,7 @@ class Drive:
         return None
 
     def close(self):
+        self._pad_to(self.counter.value)
         self.log.close()
 
     def _log(self, kind, offset, length, data=b""):
@@ -78,9 +83,18 @@ class Drive:
         self._append(kind, self.number, offset, length, data)
 
     def _append(self, kind, number, offset, length, data=b""):
+        with self.counter.get_lock():
+            place = self.counter.value
+            self.counter.value += 1
+
+        self._pad_to(place)
         self.log.write(EVENT.pack(kind, number, offset, length))
         self.log.write(data)
-        self.counter.value += 1
+        self.logged += 1
+
+    def _pad_to(self, place: int) -> None:
+        self.log.write(EVENT.pack(ELSEWHERE, 0, 0, 0) * (place - self.logged))
+        self.logged = place
 
     def _finish_later(self, seconds_max, reply):
         when = time.monotonic() + self.rng.random() * seconds_max

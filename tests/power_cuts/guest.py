@@ -38,9 +38,13 @@ for module in $(cat /modules/order); do insmod /modules/$module || echo "no modu
 ip addr add 127.0.0.1/8 dev lo; ip link set lo up
 ip addr add 10.0.2.15/24 dev eth0; ip link set eth0 up
 ulimit -n 20000
+await_disk() {
+    for try in $(seq 100); do [ -b $disk ] && return; sleep 0.1; done
+    fail "there is no $disk"
+}
+@JOURNAL@
 @DISK@
-for try in $(seq 100); do [ -b $disk ] && break; sleep 0.1; done
-[ -b $disk ] || fail "there is no $disk"
+await_disk
 device=$disk
 @STACK@
 @MAKE@ $device || fail "the file system could not be made"
@@ -57,6 +61,14 @@ echo "FACT doctor=$(highwater doctor --json --data-dir /data/highwater)"
 sync
 echo "FACT begin=now"
 exec highwater serve --data-dir /data/highwater --listen 0.0.0.0:9092 @SETTINGS@
+"""
+# The path is the same as on the host, where `log verify` follows the data directory's link.
+JOURNAL = """{disk}
+await_disk
+@MAKE@ $disk || fail "the journal's file system could not be made"
+mkdir -p '{directory.parent}'
+mount -t @TYPE@ $disk '{directory.parent}' || fail "the journal's drive cannot be mounted"
+mkdir '{directory}'
 """
 
 DISKS = {
@@ -138,7 +150,7 @@ def tool(name):
     raise RuntimeError(f"{name} is missing; scripts/test installs it")
 
 
-def initial_file_system(kernel, binary, setup, drive_port, nvme_name, settings):
+def initial_file_system(kernel, binary, setup, drive_port, nvme_name, settings, journal_dir):
     """The bytes of the archive for one set-up."""
     archive = Archive()
     archive.add_program(tool("busybox"), "bin/busybox")
@@ -156,7 +168,11 @@ def initial_file_system(kernel, binary, setup, drive_port, nvme_name, settings):
         archive.add(f"modules/{module_name(path.name)}", module_bytes(path))
     order = "\n".join(module_name(path.name) for path in files)
     archive.add("modules/order", order.encode())
-    script = INIT.replace("@DISK@", DISKS[setup.disk]).replace("@STACK@", STACKS[setup.stack])
+    journal = ""
+    if setup.has_journal_drive:
+        journal = JOURNAL.format(disk=DISKS[setup.drives()[1]], directory=journal_dir)
+    script = INIT.replace("@JOURNAL@", journal)
+    script = script.replace("@DISK@", DISKS[setup.disk]).replace("@STACK@", STACKS[setup.stack])
     script = script.replace("@MAKE@", MAKE[setup.filesystem]).replace("@TYPE@", kind)
     script = script.replace("@PORT@", str(drive_port)).replace("@NAME@", nvme_name)
     flags = " ".join(f"--set {setting}" for setting in settings)

@@ -20,15 +20,14 @@ BOOT_SECONDS_MAX = 240
 class DriveProcess:
     """The drive, in a process of its own: as NVMe over TCP, or as a file."""
 
-    def __init__(self, directory, base, seed):
-        """`base` is the disk as it starts, a file that is only read."""
+    def __init__(self, directory, counter, seed):
+        """The file `base` in the drive's directory is the disk as it starts, and is only read."""
         self.directory = directory
         self.image, self.log = directory / "contents", directory / "events"
-        copy_sparse(base, self.image)
-        self.counter = drive.new_counter()
+        copy_sparse(directory / "base", self.image)
+        self.counter = counter
         self.seed = seed
-        self.mount_point = None
-        self.stop_read, self.stop_write = os.pipe()
+        self.mount_point = self.process = None
 
     def start_nvme(self):
         """Listens; the port."""
@@ -47,6 +46,8 @@ class DriveProcess:
         return self.mount_point / "disk"
 
     def _start(self, front):
+        self.stop_read, self.stop_write = os.pipe()
+
         def run():
             os.close(self.stop_write)
             one = drive.Drive(self.image, self.log, self.counter, self.seed)
@@ -57,10 +58,13 @@ class DriveProcess:
         self.process.start()
 
     def position(self):
-        """How many events are logged by now."""
+        """How many events are logged by now, by all drives of the machine."""
         return self.counter.value
 
     def stop(self):
+        """Stop drives in the reverse order of their starts: a later one has inherited the pipe."""
+        if self.process is None:
+            return
         if self.mount_point is not None:
             subprocess.run(["umount", "-l", self.mount_point], check=False)
         os.close(self.stop_write)
@@ -76,18 +80,19 @@ class BootError(RuntimeError):
 class Machine:
     """Boots on construction; `wait_ready` returns when the broker serves."""
 
-    def __init__(self, directory, kernel, binary, setup, drive_process, settings):
+    def __init__(self, directory, kernel, binary, setup, drives, settings, journal_dir):
         self.console_path = directory / "console"
         self.broker_port = free_port()
         disk, drive_port = [], 0
-        if setup.disk == "nvme":
-            drive_port = drive_process.start_nvme()
-        else:
-            path = drive_process.start_file()
-            disk = ["-drive", f"file={path},format=raw,if=virtio,cache=writeback,discard=ignore"]
+        for kind, process in zip(setup.drives(), drives, strict=True):
+            if kind == "nvme":
+                drive_port = process.start_nvme()
+            else:
+                options = "format=raw,if=virtio,cache=writeback,discard=ignore"
+                disk = ["-drive", f"file={process.start_file()},{options}"]
         archive = directory / "initrd"
         archive.write_bytes(guest.initial_file_system(
-            kernel, binary, setup, drive_port, nvme_tcp.NAME, settings
+            kernel, binary, setup, drive_port, nvme_tcp.NAME, settings, journal_dir
         ))
         network = f"user,id=net,hostfwd=tcp:127.0.0.1:{self.broker_port}-10.0.2.15:9092"
         accelerator = "kvm" if setup.kvm else "tcg,thread=multi"

@@ -10,7 +10,7 @@ writes in doubt applied. It knows nothing of what the bytes mean.
 
 import os
 
-from power_cuts.drive import DONE, FLUSH, WRITE, WRITE_THROUGH, events
+from power_cuts.drive import DONE, ELSEWHERE, FLUSH, WRITE, WRITE_THROUGH, events
 
 SECTOR_BYTES = 512
 COPY_BYTES = 4 << 20
@@ -68,7 +68,7 @@ class Replay:
                 self._done(number)
             elif kind == FLUSH:
                 self.flushes[number] = [write for write in self.pending if write.done]
-            else:
+            elif kind != ELSEWHERE:
                 write = PendingWrite(offset, data, kind == WRITE_THROUGH)
                 self.writes[number] = write
                 self.pending.append(write)

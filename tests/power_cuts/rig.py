@@ -6,14 +6,19 @@ system. The order is: the load runs, everything is killed, then one disk after t
 from the log, mounted here and read.
 """
 
+import contextlib
 import dataclasses
+import itertools
 import pickle
 import random
 import shutil
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
+from kit.machine import run
 from power_cuts import check, compacted, disks, kernel
+from power_cuts.drive import WRITE, WRITE_THROUGH, events, new_counter
 from power_cuts.load import Load, identity
 from power_cuts.machine import BootError, DriveProcess, Machine
 from power_cuts.replay import Replay, copy_sparse, places
@@ -21,6 +26,8 @@ from power_cuts.replay import Replay, copy_sparse, places
 DISK_BYTES = 512 << 20
 SENTENCES_MAX = 12
 FIRST_RECORD_SHARE = 0.2
+# By the data's drive. In a virtual machine only one of the two has FUA, so their barriers differ.
+JOURNAL_DRIVES = {"loop": "loop", "nvme": "virtio", "virtio": "nvme"}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -30,9 +37,10 @@ class Setup:
     filesystem: str
     cores: int = 2
     kvm: bool = False
+    has_journal_drive: bool = False
 
     @staticmethod
-    def named(name, kvm=False):
+    def named(name, kvm=False, has_journal_drive=False):
         place, _, filesystem = name.partition("/")
         disk, _, stack = place.partition("+")
         filesystem = filesystem or "ext4"
@@ -41,15 +49,18 @@ class Setup:
         if filesystem not in disks.MAKE or (disk == "loop" and stack):
             raise ValueError(f"{name} is no set-up: loop has no stack, file systems are "
                              + ", ".join(disks.MAKE))
-        return Setup(disk, stack or None, filesystem, kvm=kvm)
+        return Setup(disk, stack or None, filesystem, kvm=kvm, has_journal_drive=has_journal_drive)
+
+    def drives(self) -> list[str]:
+        """The kind of each drive: the data's, then the journal's."""
+        return [self.disk, JOURNAL_DRIVES[self.disk]] if self.has_journal_drive else [self.disk]
 
 
 @dataclasses.dataclass
 class Recording:
-    """What a load left: the log of the drive and what was acknowledged when."""
+    """What a load left: the log of each drive and what was acknowledged when."""
 
-    log: Path
-    base: Path
+    logs: list[Path]
     begin: int
     end: int
     partitions: list
@@ -60,8 +71,16 @@ class Recording:
         of a partition, whose files may not exist yet."""
         firsts = sorted({one.acknowledged[0][0] for one in self.partitions if one.acknowledged})
         chosen = rng.sample(firsts, min(len(firsts), int(cuts * FIRST_RECORD_SHARE)))
-        chosen += places(self.log, self.begin, self.end, cuts - len(chosen), rng)
+
+        for number, log in enumerate(self.logs):
+            count = (cuts - len(chosen)) // (len(self.logs) - number)
+            chosen += places(log, self.begin, self.end, count, rng)
         return sorted(chosen)
+
+    def has_writes(self, log: Path) -> bool:
+        """Whether a drive was written to in the second half of the load, long after startup."""
+        late = itertools.islice(events(log), (self.begin + self.end) // 2, self.end)
+        return any(kind in (WRITE, WRITE_THROUGH) for kind, *_ in late)
 
 
 class Run:
@@ -75,82 +94,103 @@ class Run:
         self.directory = Path(directory or tempfile.mkdtemp(
             prefix="highwater-power-cut-", dir=work_directory()
         ))
-        self.mount_point = self.directory / "mount"
-        self.mount_point.mkdir(exist_ok=True)
         self.failures = []
+
+        # Each drive has a directory for its images, its log and its mount point.
+        self.homes = [self.directory / "data"]
+        self.mount_point = self.directory / "data/mount"
+        self.journal_dir = None
+        if setup.has_journal_drive:
+            self.homes.append(self.directory / "journal")
+            self.journal_dir = self.directory / "journal/mount/highwater"
+            self.system = system.with_journal_in(self.journal_dir)
+        for home in self.homes:
+            (home / "mount").mkdir(parents=True, exist_ok=True)
 
     def recorded(self):
         """The recording of before."""
         return pickle.loads((self.directory / "recording").read_bytes())
 
     def record(self):
-        base = self.directory / "base"
-        with open(base, "wb") as image:
-            image.truncate(DISK_BYTES)
-        if self.setup.disk == "loop":
-            disks.make(base, self.setup.filesystem)
+        for home in self.homes:
+            with open(home / "base", "wb") as image:
+                image.truncate(DISK_BYTES)
+            if self.setup.disk == "loop":
+                disks.make(home / "base", self.setup.filesystem)
         try:
-            return self._record_once(base)
+            return self._record_once()
         except BootError as error:
             # Emulated on a busy machine, a kernel's timers may fail it.
             self.say(f"  {error}\n  once more")
-            return self._record_once(base)
+            return self._record_once()
         except BaseException:
             self.close()
             raise
 
-    def _record_once(self, base):
-        drive = DriveProcess(self.directory, base, self.seed)
+    def _record_once(self):
+        counter = new_counter()
+        drives = [DriveProcess(home, counter, f"{home.name} {self.seed}") for home in self.homes]
         try:
             if self.setup.disk == "loop":
-                return self._record_loop(drive, base)
-            return self._record_machine(drive, base)
+                return self._record_loop(drives)
+            return self._record_machine(drives)
         finally:
-            drive.stop()
+            for drive in reversed(drives):
+                drive.stop()
 
-    def _record_machine(self, drive, base):
+    def _record_machine(self, drives):
         machine = Machine(
-            self.directory, kernel.fetch(self.say), self.system.binary, self.setup, drive,
-            self.system.settings(),
+            self.directory, kernel.fetch(self.say), self.system.binary, self.setup, drives,
+            self.system.settings(), self.journal_dir,
         )
         try:
             facts = machine.wait_ready()
-            return self._load(machine.broker_port, drive, base, facts)
+            return self._load(machine.broker_port, drives, facts)
         except (AssertionError, OSError) as error:
             tail = "\n".join(machine.console().splitlines()[-20:])
             raise RuntimeError(f"{error}\nthe machine's console ends with:\n{tail}") from error
         finally:
             machine.kill()
 
-    def _record_loop(self, drive, base):
-        with disks.loop_device(drive.start_file()) as device:
-            with disks.mounted(device, self.setup.filesystem, self.mount_point) as directory:
-                cache, fua = disks.block_queue(directory)
-                facts = {"write_cache": cache, "fua": fua, **self.system.facts(directory)}
-                broker = self.system.start(directory)
-                try:
-                    return self._load(broker.port, drive, base, facts)
-                finally:
-                    broker.kill()
+    def _record_loop(self, drives):
+        with contextlib.ExitStack() as stack:
+            for drive in drives:
+                device = stack.enter_context(disks.loop_device(drive.start_file()))
+                mount_point = drive.directory / "mount"
+                stack.enter_context(disks.mounted(device, self.setup.filesystem, mount_point))
+            if self.journal_dir:
+                # The operator provides this directory, so no cut may take it away.
+                self.journal_dir.mkdir(exist_ok=True)
+                run("sync", "--file-system", self.journal_dir)
 
-    def _load(self, port, drive, base, facts):
-        load = Load(port, drive.position, self.seed, self.system.keys)
+            cache, fua = disks.block_queue(self.mount_point)
+            facts = {"write_cache": cache, "fua": fua, **self.system.facts(self.mount_point)}
+            broker = self.system.start(self.mount_point)
+            stack.callback(broker.kill)
+            return self._load(broker.port, drives, facts)
+
+    def _load(self, port, drives, facts):
+        position = drives[0].position
+        load = Load(port, position, self.seed, self.system.keys)
         load.create_topic()
-        begin = drive.position()
+        begin = position()
         if self.beside is None:
             load.run(self.seconds)
         else:
             with self.beside(self.mount_point):
                 load.run(self.seconds)
         # Until here only: what the kernel writes back at the end is no part of it.
-        end = drive.position()
+        end = position()
         load.close()
-        recording = Recording(drive.log, base, begin, end, load.partitions, facts)
+        recording = Recording([drive.log for drive in drives], begin, end, load.partitions, facts)
         (self.directory / "recording").write_bytes(pickle.dumps(recording))
         return recording
 
     def cut(self, recording, cuts):
         """Cuts the power so many times; what came of it, in sum."""
+        if self.journal_dir and not recording.has_writes(recording.logs[1]):
+            self.failures.append("the broker did not use the journal's drive")
+
         rng = random.Random(f"cuts {self.seed}")
         moments = recording.moments(cuts, rng)
         by_identity = {
@@ -158,25 +198,40 @@ class Run:
             for partition in recording.partitions
             for batch in partition.batches
         }
-        moving = self.directory / "moving"
-        copy_sparse(recording.base, moving)
-        replay = Replay(recording.log, moving)
+
+        replays = {}
+        for home, log in zip(self.homes, recording.logs, strict=True):
+            copy_sparse(home / "base", home / "moving")
+            replays[home / "cut"] = Replay(log, home / "moving")
+
         total = check.Outcome()
         for place in moments:
-            replay.advance(place)
-            image = self.directory / "cut"
-            replay.cut(image, rng)
-            total.add(self._examine(image, recording, by_identity, place))
-            image.unlink()
-        replay.close()
+            for image, replay in replays.items():
+                replay.advance(place)
+                replay.cut(image, rng)
+            total.add(self._examine(recording, by_identity, place))
+            for image in replays:
+                image.unlink()
+        for replay in replays.values():
+            replay.close()
         return total
 
-    def _examine(self, image, recording, by_identity, place):
-        """One crash image, mounted, started on, read."""
+    @contextlib.contextmanager
+    def _crash_images(self) -> Iterator[Path]:
+        """Mounts what a cut has left of each drive, and yields the data's mount point."""
+        # Only the data's drive is below LVM or LUKS.
+        setups = (self.setup, dataclasses.replace(self.setup, stack=None))
+        with contextlib.ExitStack() as stack:
+            for home, setup in zip(self.homes, setups, strict=False):
+                stack.enter_context(disks.crash_image(setup, home / "cut", home / "mount"))
+            yield self.mount_point
+
+    def _examine(self, recording, by_identity, place):
+        """The crash images of one cut, mounted, started on, read."""
         started = [one for one in recording.partitions
                    if one.acknowledged and one.acknowledged[0][0] <= place]
         try:
-            with disks.crash_image(self.setup, image, self.mount_point) as directory:
+            with self._crash_images() as directory:
                 damages, ledgers = self.system.examine(directory)
                 is_in_pass = compacted.has_unfinished_pass(directory)
                 broker = self.system.start(directory)

@@ -1,5 +1,6 @@
 """The brokers under test, as the rig starts them on a mounted directory."""
 
+import copy
 import json
 import subprocess
 from pathlib import Path
@@ -24,6 +25,11 @@ class Highwater:
 
     def __init__(self, binary, cores=2, more_settings=()):
         self.binary, self.cores, self.sets = str(binary), cores, (*SETTINGS, *more_settings)
+
+    def with_journal_in(self, directory: Path) -> "Highwater":
+        changed = copy.copy(self)
+        changed.sets = (*self.sets, f"journal_dir={directory}")
+        return changed
 
     def settings(self):
         return [f"cores={self.cores}", *self.sets]

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from power_cuts.drive import DONE, EVENT, FLUSH, WRITE, WRITE_THROUGH
+from power_cuts.drive import DONE, EVENT, FLUSH, WRITE, WRITE_THROUGH, Drive, new_counter
 from power_cuts.replay import Replay, copy_sparse, places
 
 pytestmark = pytest.mark.middle
@@ -96,6 +96,34 @@ def test_a_write_in_doubt_tears_at_sectors(directory):
     story = Story(directory, write(1, 0, "abc"))
     every = {a + b + c for a in "-a" for b in "-b" for c in "-c"}
     assert story.contents(1, 3, cuts=600) == every
+
+
+def test_two_drives_share_their_moments_but_not_their_flushes(directory):
+    counter, stories, drives = new_counter(), [], []
+    for home in (directory / "data", directory / "journal"):
+        home.mkdir()
+        (home / "contents").write_bytes(bytes(DISK_BYTES))
+        stories.append(Story(home))
+        drives.append(Drive(home / "contents", stories[-1].log, counter, seed=1))
+
+    def finish(drive):
+        while drive.finish_due() is not None:
+            pass
+        return counter.value
+
+    data, journal = drives
+    data.write(0, sectors("d"), False, lambda: None)
+    data_written = finish(data)
+    journal.write(0, sectors("j"), False, lambda: None)
+    finish(journal)
+    journal.flush(lambda: None)
+    flushed = finish(journal)
+    for drive in drives:
+        drive.close()
+
+    assert [it.contents(data_written, 1) for it in stories] == [{"-", "d"}, {"-"}]
+    assert [it.contents(flushed - 1, 1) for it in stories] == [{"-", "d"}, {"-", "j"}]
+    assert [it.contents(flushed, 1) for it in stories] == [{"-", "d"}, {"j"}]
 
 
 def test_moments_are_in_order_and_inside_and_some_are_the_last_before_a_flush_is_done(directory):

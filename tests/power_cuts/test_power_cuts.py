@@ -49,6 +49,13 @@ def test_power_cuts_epoll(args, setup):
     cut_power(system, setup, args.seed, cuts=25, seconds=8)
 
 
+@pytest.mark.parametrize("setup", [on("loop"), on("loop/xfs"), on("nvme"), on("virtio")])
+def test_power_cuts_journal_drive(args, setup):
+    """`journal_dir` is on a second drive with its own cache, and both lose power at once.
+    Beside data on NVMe that drive is virtio-blk, and the other way round."""
+    cut_power(Highwater(args.binary), setup, args.seed, cuts=25, seconds=8, has_journal_drive=True)
+
+
 @pytest.mark.parametrize("setup", [on("loop"), on("loop/xfs")])
 def test_power_cuts_compacting(args, setup):
     """The broker runs passes of compaction all the time, and must lose no key."""
