@@ -28,6 +28,7 @@ Checks and the machine:
     machine         ports, descriptors, memory, cached pages, directories to work in
     on_disk         directories that support direct I/O
     loop_devices    new loop devices, whose settings may be changed
+    delay_line      a long network cable, without netem
     refused_calls   a seccomp filter that refuses a system call
     packages        what has to be installed first
 

@@ -9,10 +9,12 @@ well. Needs root, and the network namespaces, nftables and tbf of Linux.
 import contextlib
 import itertools
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 
 from kit import addresses, packages
 from kit.cluster import Place
+from kit.delay_line import delay_line
 from kit.machine import run
 
 CLIENT_PORT, PEER_PORT = 9092, 9093
@@ -89,8 +91,10 @@ class Network:
 
     def bytes_between_nodes(self):
         """Sent by all nodes to others since they have cables, with the headers of packets."""
-        cables = (Path(f"/sys/class/net/{self.peers}{node}") for node in self.nodes)
-        return sum(int((cable / "statistics/rx_bytes").read_text()) for cable in cables)
+        cables = {f"{self.peers}{node}:" for node in self.nodes}
+        # In a private network, sysfs still lists the interfaces of the machine.
+        rows = map(str.split, Path("/proc/thread-self/net/dev").read_text().splitlines())
+        return sum(int(received) for name, received, *_ in rows if name in cables)
 
     def lose(self, links, percent=100):
         """So much of what is sent gets lost on these links, pairs of sender and receiver, and
@@ -128,6 +132,29 @@ class Network:
             yield
         finally:
             run("tc", "qdisc", "del", *cable)
+
+    def limit_sending(self, node: int, megabits_per_second: int, queue_ms: int) -> None:
+        """From now on a node sends to all others together at this rate, as its card would."""
+        # The burst holds a packet of 64 KiB, which tbf would otherwise have to segment.
+        queue = f"tbf rate {megabits_per_second}mbit burst 128kb latency {queue_ms}ms"
+        card = ("dev", self.peers, "root")
+        run("tc", "-n", f"{self.name}n{node}", "qdisc", "replace", *card, *queue.split())
+
+    @contextlib.contextmanager
+    def distant(self, node: int, round_trip_s: float) -> Iterator[None]:
+        """Puts a delay line between a node and the others. Enter it before the nodes connect,
+        because TCP remembers the shortest round trip."""
+        cable = f"{self.peers}{node}"
+        bridge, near, far = (f"{cable}{it}" for it in "bnf")
+        with delay_line(near, far, round_trip_s / 2):
+            run("ip", "link", "add", bridge, "up", "type", "bridge")
+            try:
+                for port, master in ((near, self.peers), (far, bridge), (cable, bridge)):
+                    run("ip", "link", "set", port, "master", master, "up")
+                yield
+            finally:
+                run("ip", "link", "set", cable, "master", self.peers)
+                run("ip", "link", "del", bridge)
 
     def links_of(self, nodes):
         """Those between each of these nodes and every other one, in both directions."""

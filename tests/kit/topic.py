@@ -4,8 +4,9 @@ Every wait asks all nodes that run, because a client may ask any of them.
 """
 
 import contextlib
+from collections.abc import Mapping, Sequence
 
-from kit import commands, kafka, records
+from kit import commands, kafka, messages, records
 from kit.cluster import NODES
 from kit.connection import Connection
 from kit.protocol import Error
@@ -16,6 +17,19 @@ ELECTION_S = 2
 PARTITIONS_A_REQUEST = 500
 # Kafka refuses a change that has more than 10,000 records.
 CREATED_AT_ONCE_MAX = 5_000
+
+
+def create_on(
+    connection: Connection, name: str, nodes: Sequence[int], partitions: int = 1,
+    configs: Mapping[str, object] | None = None,
+) -> None:
+    """Creates a topic whose partitions are all on these nodes, and led by the first."""
+    created = messages.call(connection, "CreateTopics", 5, timeout_ms=kafka.TIMEOUT_MS, topics=[{
+        "name": name, "num_partitions": -1, "replication_factor": -1,
+        "assignments": [{"partition_index": it, "broker_ids": nodes} for it in range(partitions)],
+        "configs": [{"name": key, "value": str(value)} for key, value in (configs or {}).items()],
+    }])
+    assert not messages.errors(created), f"CreateTopics {name}: {created}"
 
 
 class Topic:
