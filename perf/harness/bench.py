@@ -13,7 +13,7 @@ from kit.connection import Connection
 from kit.kafka import produce_errors
 from kit.records import record_batch
 
-from .machine import CannotMeasure, interrupt_core, say, written_bytes
+from .machine import CannotMeasure, Noise, interrupt_core, say, written_bytes
 from .processes import Broker, Cores, FloorServer, Holder, Load, ended_ticks, run_tool
 
 STILL_DESCRIPTORS = Path(__file__).with_name("still_descriptors.py")
@@ -65,7 +65,7 @@ class Bench:
     fill_bytes: int
     partitions: int
     idle: str
-    noise: object
+    noise: Noise
     cores: Cores = field(default_factory=lambda: Cores(server=0, client=1))
     # One volume for each node of a cluster; none if they share `work`.
     devices: list = field(default_factory=list)

@@ -78,11 +78,14 @@ class KafkaServer(ApacheKafka):
     Failure = CannotMeasure
 
 
+def environment() -> dict[str, str]:
+    return {"JAVA_HOME": str(java_home()), "KAFKA_OPTS": " ".join(JAVA_OPTIONS)}
+
+
 def new_node(directory, cores, more_properties="", site=None):
     """Starts a node that does not sync, on a fresh directory."""
-    environment = {"JAVA_HOME": str(java_home()), "KAFKA_OPTS": " ".join(JAVA_OPTIONS)}
     properties = node_properties(len(cores)) + more_properties
     shutil.rmtree(directory, ignore_errors=True)
     # As for our own broker: deleted blocks may be discarded; have that over before measuring.
     os.sync()
-    return KafkaServer(directory, properties, environment, before=pinned(cores), site=site)
+    return KafkaServer(directory, properties, environment(), before=pinned(cores), site=site)

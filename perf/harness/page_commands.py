@@ -13,7 +13,7 @@ from typing import Any
 from kit import checks, commands, pages
 from kit.binary import ROOT, existing
 
-from . import costs, recordings, replay, replay_cluster, scaling, volumes
+from . import costs, recordings, replay, replay_cluster, scaling, tail, volumes
 from .bench import Bench
 from .machine import QUIET_BUSY_MAX, CannotMeasure, busy_share
 
@@ -23,6 +23,7 @@ COMMANDS = {
     "replay-cluster": (replay_cluster, "recorded requests on three nodes, beside Apache Kafka"),
     "costs": (costs, "system calls, copies and writes per request"),
     "scaling": (scaling, "the cost of more shards and more partitions"),
+    "tail": (tail, "latency at a fixed rate in eight situations, beside Apache Kafka"),
 }
 
 
@@ -42,7 +43,9 @@ def add_commands(parsers: Any, add_common: Callable[..., None]) -> None:
         elif module is not replay_cluster:
             command.add_argument("--only", nargs="+", choices=module.PARTS, default=module.PARTS,
                                  help="measure only these")
-        if module is not costs:
+        if module is tail:
+            tail.add_options(command)
+        elif module is not costs:
             command.add_argument("--clients", nargs="+", choices=recordings.CLIENTS,
                                  default=recordings.CLIENTS, help="replay only these")
         add_common(command, rounds=module.ROUNDS, has_json=False)

@@ -63,6 +63,12 @@ class Volume:
         if result != 0:
             raise CannotMeasure(f"syncing {self.name}: {os.strerror(ctypes.get_errno())}")
 
+    def mebibytes(self) -> int:
+        return 512 * int(Path(f"/sys/block/{self.device}/size").read_text()) // MIB
+
+    def read_bytes(self) -> int:
+        return 512 * int(Path(f"/sys/block/{self.device}/stat").read_text().split()[2])
+
     def counts(self) -> dict[str, float]:
         """Commits are transactions of ext4's journal, or writes of XFS's log."""
         stat = Path(f"/sys/block/{self.device}/stat").read_text().split()

@@ -17,6 +17,7 @@ from .processes import Broker, ended_ticks
 from .recordings import PARTITIONS, RECORD_BYTES, TOPIC, Replay
 from .volumes import MIB, Volume
 
+Side = TypeVar("Side")
 Result = TypeVar("Result")
 
 
@@ -97,10 +98,10 @@ def on_highwater(bench: Bench, volume: Volume, recording: Path, shards: int = 1)
 
 
 def alternate(
-    title: str, rounds: int, sides: Mapping[str, Callable[[], Result]],
-) -> dict[str, list[Result]]:
+    title: str, rounds: int, sides: Mapping[Side, Callable[[], Result]],
+) -> dict[Side, list[Result]]:
     """Runs each side once per round, and reverses their order after each."""
-    results: dict[str, list[Result]] = {name: [] for name in sides}
+    results: dict[Side, list[Result]] = {name: [] for name in sides}
     for number in range(rounds):
         say(f"{title}: round {number + 1} of {rounds}")
         for name in list(sides)[::-1 if number % 2 else 1]:

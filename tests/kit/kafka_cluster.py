@@ -19,7 +19,7 @@ share.coordinator.state.topic.min.isr=2
 class Node(ApacheKafka):
     """One of them. What nodes say to each other goes another way than what clients do."""
 
-    def __init__(self, directory, node, place, voters, more):
+    def __init__(self, directory, node, place, voters, more, environment=None):
         self.place = place
         host, port = place.peer_address.rsplit(":", 1)
         client, controller = f"{place.host}:{place.port}", f"{host}:{int(port) + 1}"
@@ -31,7 +31,7 @@ inter.broker.listener.name=PEERS
 listeners=CLIENTS://{client},PEERS://{place.peer_address},CONTROLLER://{controller}
 advertised.listeners=CLIENTS://{client},PEERS://{place.peer_address}
 {REPLICATED}{more}"""
-        super().__init__(directory, properties, prefix=place.prefix)
+        super().__init__(directory, properties, environment, prefix=place.prefix)
 
     @property
     def address(self):
@@ -41,9 +41,9 @@ advertised.listeners=CLIENTS://{client},PEERS://{place.peer_address}
 class KafkaCluster(Nodes):
     """Three of them; `properties` are more lines of server.properties."""
 
-    def __init__(self, directory, places=None, properties=""):
+    def __init__(self, directory, places=None, properties="", environment=None):
         fetch()
-        self.properties = properties
+        self.properties, self.environment = properties, environment
         places = places or loopback_places(free_ports(3))
         peers = (place.peer_address.rsplit(":", 1) for place in places)
         controllers = (f"{host}:{int(port) + 1}" for host, port in peers)
@@ -56,4 +56,4 @@ class KafkaCluster(Nodes):
         return super().__exit__(*failure)
 
     def begin(self, node, place, data_dir):
-        return Node(data_dir, node, place, self.voters, self.properties)
+        return Node(data_dir, node, place, self.voters, self.properties, self.environment)

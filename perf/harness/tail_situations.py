@@ -1,0 +1,259 @@
+"""What a broker does beside the timed producer of `perf/run tail`.
+
+A situation is a context manager that yields a meter of its work. The report shows the meter's rate,
+because a broker could otherwise win by starving the other work.
+"""
+
+import contextlib
+import itertools
+import os
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from kit import kafka, machine, messages, operations, topic
+from kit.apache_kafka import ApacheKafka
+from kit.connection import Connection
+from kit.records import record_batch
+from kit.waiting import until
+
+from .bench import Bench
+from .isolation import ColdKeeper
+from .machine import CannotMeasure, yield_to_others
+from .processes import LOAD_S
+from .volumes import MIB, Volume
+
+MB, RECORD_BYTES = 1e6, 1024
+PREFIX = "tail-"
+BULK_PARTITIONS, COLD_READERS, UPLOAD_BATCHES_PER_S = 4, 8, 128
+# The metric grows only at the end of a pass, so several passes have to fit into a window.
+TABLE_KEYS, KEYS_PER_BATCH = 50_000, 1000
+POLLED_TOPICS, POLLED_PARTITIONS, TOPIC_RESOURCE = 100, 5, 2
+PAUSE_S, LIMIT_S = 0.1, 180
+# Returns a growing count. None if the broker has no such count.
+Meter = Callable[[], float] | None
+
+
+@dataclass
+class Site:
+    """One or three nodes of either broker. The first leads all partitions."""
+
+    bench: Bench
+    leader: Any
+    # The leader's data.
+    directory: Path
+    # One for each node.
+    devices: Sequence[Volume]
+    topics: list[str] = field(default_factory=list)
+
+    @property
+    def is_kafka(self) -> bool:
+        return isinstance(self.leader, ApacheKafka)
+
+    def connect(self) -> Connection:
+        return Connection.to(self.leader.address, LIMIT_S)
+
+    def create(
+        self, purpose: str, partitions: int = 1, configs: Mapping[str, object] | None = None,
+    ) -> str:
+        """Returns the name of a new topic, which has no records."""
+        name = PREFIX + purpose
+        with self.connect() as connection:
+            topic.create_on(connection, name, range(1, len(self.devices) + 1), partitions, configs)
+            until(lambda: kafka.partition_count(connection, name), f"{name} exists", LIMIT_S, 0.001)
+        self.topics.append(name)
+        return name
+
+    def open(
+        self, purpose: str, partitions: int = 1, configs: Mapping[str, object] | None = None,
+    ) -> str:
+        """Like `create`, but each partition has taken a record."""
+        name = self.create(purpose, partitions, configs)
+        batches = dict.fromkeys(range(partitions), record_batch(keys=[b"first"]))
+        with self.connect() as connection:
+            until(lambda: not any(kafka.produce_errors(connection, name, batches).values()),
+                  f"{name} takes records", LIMIT_S)
+        return name
+
+    def megabytes(self, counter: str) -> Meter:
+        """A meter of one of Highwater's metrics."""
+        def read() -> float:
+            values, _ = operations.samples(operations.get(self.leader, "/metrics"))
+            return operations.total(values, f"highwater_{counter}_bytes_total") / MB
+
+        return None if self.is_kafka else read
+
+    @contextlib.contextmanager
+    def loading(self, tool: str, name: str, *flags: object) -> Iterator[None]:
+        """Runs a load of `highwater-floor` whenever the timed producer leaves its core idle."""
+        load = self.bench.load(tool, "kafka", self.leader, "--topic", name, "--seconds", LOAD_S,
+                               *flags, yields=True)
+        with load.process:
+            try:
+                yield
+                if load.process.poll() is not None:
+                    raise CannotMeasure(f"the load on {name} has ended early: {load.result()}")
+            finally:
+                load.process.kill()
+
+    @contextlib.contextmanager
+    def repeating(self, action: Callable[[Connection], None]) -> Iterator[None]:
+        """Repeats an action with pauses, on the same terms as `loading`."""
+        has_ended = threading.Event()
+
+        def repeat() -> None:
+            os.sched_setaffinity(0, {self.bench.cores.client})
+            yield_to_others()
+            with self.connect() as connection:
+                while not has_ended.wait(PAUSE_S):
+                    action(connection)
+
+        with ThreadPoolExecutor(1) as thread:
+            repeated = thread.submit(repeat)
+            try:
+                yield
+            finally:
+                has_ended.set()
+            repeated.result()
+
+
+@contextlib.contextmanager
+def nothing(_: Site) -> Iterator[Meter]:
+    yield None
+
+
+@contextlib.contextmanager
+def bulk(site: Site) -> Iterator[Meter]:
+    # Without retention a fast device would fill the volume.
+    segment_bytes = site.bench.fill_bytes // 16
+    configs = {"segment.bytes": segment_bytes, "retention.bytes": segment_bytes}
+    name, partitions = site.open("bulk", BULK_PARTITIONS, configs), range(BULK_PARTITIONS)
+
+    def produced() -> float:
+        with site.connect() as connection:
+            ends = (kafka.list_offset(connection, name, it, kafka.LATEST) for it in partitions)
+            return sum(ends) * RECORD_BYTES / MB
+
+    with contextlib.ExitStack() as stack:
+        for partition in partitions:
+            stack.enter_context(site.loading(
+                "durable-load", name, "--partition", partition, "--size", RECORD_BYTES,
+                "--batch-bytes", MIB, "--in-flight", 4))
+        yield produced
+
+
+@contextlib.contextmanager
+def cold_reads(site: Site) -> Iterator[Meter]:
+    name = site.open("cold")
+    site.bench.fill(site.leader, name, site.bench.fill_bytes)
+    # Dirty pages cannot be dropped.
+    for device in site.devices:
+        device.sync()
+    log = site.directory / (f"{name}-0" if site.is_kafka else f"topics/{name}")
+    with contextlib.suppress(FileNotFoundError):
+        machine.drop_page_cache(log)
+
+    with (
+        ColdKeeper(log, site.bench.cores.client),
+        site.loading("fetch-load", name, "--connections", COLD_READERS),
+    ):
+        yield lambda: site.devices[0].read_bytes() / MB
+
+
+@contextlib.contextmanager
+def compaction(site: Site) -> Iterator[Meter]:
+    """A trickle of updates makes one pass follow the other."""
+    name = site.open("table", configs={
+        "cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0, "segment.ms": 200,
+        "max.compaction.lag.ms": 200,
+    })
+    batches = TABLE_KEYS // KEYS_PER_BATCH
+    firsts = itertools.cycle(range(batches))
+
+    def update(connection: Connection) -> None:
+        keys = [b"key-%010d" % it for it in range(next(firsts), TABLE_KEYS, batches)]
+        error, _ = kafka.produce(connection, name, record_batch([bytes(86)] * len(keys), keys=keys))
+        assert error == 0, f"a produce to {name} failed with error {error}"
+
+    with site.connect() as connection:
+        for _ in range(batches):
+            update(connection)
+
+    read, checkpoint = site.megabytes("compaction_read"), "cleaner-offset-checkpoint"
+    with site.repeating(update):
+        until(read or (lambda: name in (site.directory / checkpoint).read_text()),
+              f"{name} is compacted", LIMIT_S)
+        yield read
+
+
+@contextlib.contextmanager
+def uploads(site: Site) -> Iterator[Meter]:
+    """Kafka ships without a plugin for remote storage, so it only takes the same records."""
+    name = site.open("tiered", configs={} if site.is_kafka else {"remote.storage.enable": "true"})
+    with site.loading("durable-load", name, "--batch-bytes", MIB // 8, "--in-flight", 4,
+                      "--rate", UPLOAD_BATCHES_PER_S):
+        if uploaded := site.megabytes("tier_uploaded"):
+            until(uploaded, f"{name} is uploaded", LIMIT_S)
+        yield uploaded
+
+
+@contextlib.contextmanager
+def administrator(site: Site) -> Iterator[Meter]:
+    names = [site.create(f"polled-{it}", POLLED_PARTITIONS) for it in range(POLLED_TOPICS)]
+    ends = [{"partition_index": it, "timestamp": kafka.LATEST} for it in range(POLLED_PARTITIONS)]
+    resources = [{"resource_type": TOPIC_RESOURCE, "resource_name": it} for it in names]
+    requests: dict[str, messages.Message] = {
+        "Metadata": {}, "DescribeLogDirs": {}, "ListGroups": {},
+        "DescribeConfigs": {"resources": resources},
+        "ListOffsets": {"replica_id": -1,
+                        "topics": [{"name": it, "partitions": ends} for it in names]},
+    }
+    # Each of these APIs has this version.
+    version, polls = 4, 0
+    with site.connect() as connection:
+        def errors() -> set[int]:
+            responses = {api: messages.call(connection, api, version, **request)
+                         for api, request in requests.items()}
+            return messages.errors(responses)
+
+        until(lambda: not errors(), lambda: f"a poll succeeds; errors {errors()}", LIMIT_S, 0.5)
+
+    # Encoding and parsing in Python would limit the rate.
+    bodies = {messages.SCHEMAS[api].key: messages.SCHEMAS[api].body(version, request)
+              for api, request in requests.items()}
+
+    def poll(connection: Connection) -> None:
+        nonlocal polls
+        for key, body in bodies.items():
+            connection.call(key, version, body)
+        if not site.is_kafka:
+            operations.get(site.leader, "/metrics")
+        polls += 1
+
+    with site.repeating(poll):
+        yield lambda: polls
+
+
+@dataclass(frozen=True)
+class Situation:
+    beside: Callable[[Site], contextlib.AbstractContextManager[Meter]] = nothing
+    # Of the meter's rate.
+    unit: str = ""
+    is_cluster_new: bool = False
+    is_topic_new: bool = False
+    has_bucket: bool = False
+
+
+SITUATIONS = {
+    "quiet": Situation(),
+    "new-cluster": Situation(is_cluster_new=True, is_topic_new=True),
+    "new-topic": Situation(is_topic_new=True),
+    "bulk": Situation(bulk, "MB/s produced"),
+    "cold-reads": Situation(cold_reads, "MB/s from the device"),
+    "compaction": Situation(compaction, "MB/s read"),
+    "uploads": Situation(uploads, "MB/s uploaded", has_bucket=True),
+    "admin": Situation(administrator, "polls/s"),
+}

@@ -1,0 +1,32 @@
+"""The ratios that `perf/run tail` reports."""
+
+import pytest
+
+from kit import pages
+
+from .tail_report import HIGHWATER, KAFKA, RAW, RAW_WRITE, Layout, Window, ratios, targets_table
+
+pytestmark = pytest.mark.middle
+
+
+def windows(*p99_us, p50_us=1):
+    return [Window({"p50_us": p50_us, "p99_us": it}) for it in p99_us]
+
+
+def test_a_ratio_pairs_the_windows_of_each_round():
+    rounds = {("quiet", HIGHWATER): windows(1, 2, 9), ("quiet", KAFKA): windows(4, 8, 3)}
+    assert list(ratios(rounds, nodes=1)) == [("p99 over Kafka's, quiet", 0.25, 0.33)]
+
+
+def test_a_ratio_is_left_out_if_its_other_side_was_not_measured():
+    assert not list(ratios({("bulk", HIGHWATER): windows(1)}, nodes=1))
+
+
+def test_targets_depend_on_the_number_of_nodes_and_a_miss_is_bold():
+    rounds = {
+        (RAW, RAW_WRITE): windows(10), ("new-topic", HIGHWATER): windows(40),
+        ("quiet", HIGHWATER): windows(20, p50_us=10), ("bulk", HIGHWATER): windows(90, p50_us=18),
+    }
+    table = targets_table({Layout("xfs-disk", nodes): rounds for nodes in (1, 3)})
+    one, three = [["4.00", ""], ["**1.80**", "≤ 1.5"]], [["**4.00**", "≤ 3"], ["1.80", "≤ 2"]]
+    assert [row[2:] for row in pages.rows(table + "\n")] == one + three
