@@ -98,7 +98,6 @@ DAMAGES = {
     "a block of zeros": lambda path, rng: change_block(path, rng, lambda _: bytes(BLOCK)),
     "a block of noise": lambda path, rng: change_block(path, rng, lambda _: rng.randbytes(BLOCK)),
     "a file cut short": lambda path, rng: os.truncate(path, rng.randrange(3 * BLOCK)),
-    "a file that is gone": lambda path, _: path.unlink(),
 }
 
 
@@ -136,7 +135,9 @@ def test_a_missing_journal_stops_the_node_and_loses_nothing(args, directory):
     assert "journal-mismatch" in str(commands.log_verify(args.binary, data_dir).told)
 
     without = shutil.copytree(data_dir, directory / "without")
-    refused_start(args.binary, without, "missing", sets=["accept_lost_journal=1"])
+    shutil.copytree(moved, without / "journal", dirs_exist_ok=True)
+    max(without.glob("journal/core-*")).unlink()
+    refused_start(args.binary, without, "incomplete", sets=["accept_lost_journal=1"])
     with running(args, without, sets=re.findall(r"accept_lost_journal=\d+", said)) as broker:
         assert count_refused(broker, end) > 0
     with running(args, data_dir, sets=[*SETS, f"journal_dir={moved}"]) as broker:
@@ -149,12 +150,17 @@ def test_no_other_node_and_no_copy_takes_a_journal(args, directory):
     sets = [*SETS, f"journal_dir={own}"]
     with running(args, data_dir, sets=sets) as broker:
         begin(broker)
-        refused_start(args.binary, directory / "other", "another process", sets=sets)
+        refused_start(args.binary, directory / "other", data_dir, sets=sets)
     backup = shutil.copytree(data_dir, directory / "backup", symlinks=True)
     end = kill_with_journal(args, data_dir)
 
-    refused_start(args.binary, directory / "other", "belongs to node 1 of cluster", sets=sets)
-    refused_start(args.binary, backup, "newer than the superblock")
+    copy = shutil.copytree(data_dir, directory / "copy", symlinks=True)
+    refused_start(args.binary, copy, "belongs to the data directory", data_dir)
+
+    (data_dir / "journal").unlink()
+    for other, reason in ((directory / "other", "belongs to node 1"), (backup, "newer than")):
+        refused_start(args.binary, other, reason, sets=sets)
+        (other / "journal").unlink()
     with running(args, data_dir, sets=sets) as broker:
         assert count_refused(broker, end) == 0
 
@@ -169,7 +175,7 @@ def test_the_journal_moves_only_after_a_clean_stop(args, directory):
     for has_moved in (False, True):
         with running(args, data_dir, sets=[*SETS, f"journal_dir={own}"]) as broker:
             assert count_refused(broker, end) == 0
-        assert any(own.iterdir()) == has_moved
+        assert any(own.glob("owner-*")) == has_moved
 
 
 @pytest.mark.full

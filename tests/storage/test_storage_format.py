@@ -156,7 +156,7 @@ def after_a_kill_under_load(args, scratch, stopped):
 
         def is_journalled():
             kafka.produce_errors(connection, "trades", {1: record_batch([b"small"])})
-            return any(any(path.read_bytes()[:BLOCK]) for path in data_dir.glob("journal/*"))
+            return any(b"small" in path.read_bytes() for path in data_dir.glob("journal/*"))
 
         until(is_journalled, "a journal has a record")
         acknowledged = producer.produce()
@@ -437,8 +437,8 @@ def test_what_the_document_does_not_have_is_found(args, scratch, stopped):
     for path in sorted(path for path in data_dir.rglob("*") if path.is_file()):
         kind, _ = document().kind(str(path.relative_to(data_dir)))
         chosen.setdefault(kind, []).append(path)
-    # One is empty, the others have no checksum.
-    for kind in ("lock", "reserve", "topic note", "quarantine"):
+    # Two are empty, the others have no checksum.
+    for kind in ("lock", "journal owner", "reserve", "topic note", "quarantine"):
         del chosen[kind]
     flips = [rng.choice(paths) for paths in chosen.values() for _ in range(FLIPS_OF_A_KIND)]
     for path in flips:

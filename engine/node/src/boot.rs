@@ -128,7 +128,14 @@ impl ShardFactory {
     ) -> Result<ShardFactory, BootError> {
         let mut ledgers = LedgerImage::read_of(boot, superblock.runs()).map_err(BootError::of)?;
         describe_ledgers(&ledgers, &superblock);
-        journal_dir::check_owner(&identity.config, boot, &superblock, &ledgers)?;
+        let config = &identity.config;
+        journal_dir::check_owner(
+            &config.data_dir,
+            config.accept_lost_journal,
+            boot,
+            &superblock,
+            &ledgers,
+        )?;
         describe_replay(&journal::replay(boot, &ledgers).map_err(BootError::of)?);
         let clean = superblock.clean_shutdown;
         let has_served = superblock.served_run > 0;

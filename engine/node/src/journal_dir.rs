@@ -4,10 +4,13 @@
 //! link, so the offline tools need no configuration. An operator's own link or mount works as well.
 
 use std::error::Error;
+use std::ffi::OsString;
 use std::fs::{self, File};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{MetadataExt, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use highwater_base::disk::BootDisk;
 use highwater_meta::config::NodeConfig;
 use highwater_reactor::{DiskProbe, OsBootDisk};
 use highwater_store::journal::{self, DIRECTORY, Mismatch, Owner};
@@ -15,6 +18,9 @@ use highwater_store::{LedgerImage, Superblock};
 use rustix::fs::{FlockOperation, flock};
 
 use crate::boot::BootError;
+
+/// The file with the path of the data directory, in a journal behind a link.
+const DATA_DIR_NOTE: &str = "data-dir";
 
 /// The journal's directory while a node uses it.
 #[derive(Debug, Default)]
@@ -58,6 +64,10 @@ impl JournalDir {
             return Err("another process is using it; give this node its own journal_dir".into());
         }
 
+        if path.is_symlink() {
+            reserve_for(data_dir, &path)?;
+        }
+
         let is_elsewhere = directory.metadata()?.dev() != data_dir.metadata()?.dev();
         let probe = highwater_reactor::probe_disk(&path)?;
         if let (None, Some(found)) = (&data.buffered, &probe.buffered) {
@@ -80,6 +90,26 @@ impl JournalDir {
     }
 }
 
+/// Notes which data directory links to `journal`, unless another one still does. The owner's file cannot
+/// tell a data directory from its copy.
+fn reserve_for(data_dir: &Path, journal: &Path) -> Result<(), Box<dyn Error>> {
+    let (own, note) = (data_dir.canonicalize()?, journal.join(DATA_DIR_NOTE));
+    let noted = fs::read(&note)
+        .ok()
+        .map(|bytes| PathBuf::from(OsString::from_vec(bytes)));
+    match noted.and_then(|it| it.canonicalize().ok()) {
+        Some(same) if same == own => Ok(()),
+        Some(other) if other.join(DIRECTORY).canonicalize().ok() == Some(journal.canonicalize()?) => Err(format!(
+            "it belongs to the data directory {other:?}; give this node its own journal_dir, or remove \
+             the link `journal` there if that directory is obsolete"
+        )
+        .into()),
+        Some(_) | None => {
+            Ok(OsBootDisk::new(journal, false).write_whole(DATA_DIR_NOTE, own.as_os_str().as_bytes())?)
+        }
+    }
+}
+
 /// Points `journal/` at `wanted`. The files behind a former link stay as they are.
 fn link(data_dir: &Path, wanted: &Path) -> Result<(), Box<dyn Error>> {
     // The node does not create it, because its device may not be mounted.
@@ -93,6 +123,8 @@ fn link(data_dir: &Path, wanted: &Path) -> Result<(), Box<dyn Error>> {
     if target.starts_with(data_dir.canonicalize()?) {
         return Err("it is within data_dir; choose a directory outside".into());
     }
+
+    reserve_for(data_dir, &target)?;
 
     if let Ok(former) = path.read_link() {
         tracing::warn!(from = %former.display(), to = %target.display(), "the journal's directory changes");
@@ -122,20 +154,23 @@ pub(crate) fn is_needed(data_dir: &Path) -> bool {
     }
 }
 
-/// Rejects a journal that is missing or foreign, before the startup changes any log.
+/// Rejects a journal that is missing or foreign, before the startup changes any log. `accepted_loss` is
+/// the run whose journal may be missing.
 pub(crate) fn check_owner(
-    config: &NodeConfig,
+    data_dir: &Path,
+    accepted_loss: u64,
     boot: &OsBootDisk,
     superblock: &Superblock,
     ledgers: &LedgerImage,
 ) -> Result<(), BootError> {
-    let owner = Owner::read(boot).map_err(BootError::of)?;
-    let Err(mismatch) = journal::check_owner(owner, superblock, ledgers) else {
+    let Some(mismatch) =
+        journal::find_mismatch(boot, superblock, ledgers).map_err(BootError::of)?
+    else {
         return Ok(());
     };
 
     let remedy = match mismatch {
-        Mismatch::Lost { run } if run == config.accept_lost_journal => {
+        Mismatch::Lost { run } if run == accepted_loss => {
             tracing::error!(
                 run,
                 "starting without the journal: records that only it held are lost"
@@ -144,7 +179,7 @@ pub(crate) fn check_owner(
         }
         Mismatch::Lost { run } => format!(
             "It may hold the only copy of acknowledged records, so mount its device or put its files \
-             back. If it is lost for good, start once with --set accept_lost_journal={run}"
+             back. If it is lost for good, start the node once with --set accept_lost_journal={run}"
         ),
         Mismatch::Foreign(_) | Mismatch::Newer { .. } => {
             "Give this node its own journal, or empty the \
@@ -152,7 +187,7 @@ pub(crate) fn check_owner(
                 .to_owned()
         }
     };
-    let path = config.data_dir.join(DIRECTORY);
+    let path = data_dir.join(DIRECTORY);
     let path = path.canonicalize().unwrap_or(path);
     Err(BootError(format!(
         "cannot use the journal in {}: {mismatch}. {remedy}",

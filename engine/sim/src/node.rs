@@ -288,7 +288,7 @@ impl Node {
         check_directory(disk, is_configured.then_some(CLUSTER))?;
         let mut superblock = Superblock::open(disk)?;
         let mut ledgers = LedgerImage::read_of(disk, superblock.runs())?;
-        journal::check_owner(journal::Owner::read(disk)?, &superblock, &ledgers)?;
+        assert_eq!(journal::find_mismatch(disk, &superblock, &ledgers)?, None);
         self.replayed_bytes += journal::replay(disk, &ledgers)?.bytes;
         if self.checks_durable_bytes {
             assert!(ledgers.is_readable(), "no ledger was corrupted");

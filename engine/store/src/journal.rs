@@ -38,7 +38,7 @@ use crate::config::StoreConfig;
 use crate::store::Store;
 
 pub use image::{JournalError, JournalImage};
-pub use owner::{Mismatch, Owner, begin_run, check_owner, is_needed};
+pub use owner::{Mismatch, Owner, begin_run, find_mismatch, is_needed};
 pub use replay::{Replayed, replay};
 pub(crate) use settling::Journalled;
 pub(crate) use writing::SMALL_BATCH_BYTES_MAX;

@@ -207,8 +207,7 @@ pub fn recover_shard(
     facts: &BootFacts<'_>,
     metadata: Metadata<'_>,
 ) -> Result<Shard, String> {
-    let config = &facts.identity.config;
-    let cores = facts.identity.cores;
+    let (config, cores) = (&facts.identity.config, facts.identity.cores);
     let defaults = config.topic_defaults().map_err(|error| error.to_string())?;
     let mut image = Image::new(config.node_id, defaults);
     let mut store = facts.empty_store(core);
@@ -252,9 +251,9 @@ pub fn recover_shard(
         let owner = topic.and_then(|it| known.core_of(it, key.partition.0 as u32, cores));
         owner.unwrap_or(CoreId(0)) == core
     };
+    store.open_journal(boot).map_err(|it| it.to_string())?;
     let begun = store.begin_ledger(boot, owned);
     begun.map_err(|error| error.to_string())?;
-    store.open_journal(boot).map_err(|it| it.to_string())?;
     scrubbing::begin(&mut store, boot, config, &image);
     let mut shard = Shard::new(ShardParts {
         core,

@@ -3,7 +3,7 @@
 use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
 
 use super::{Finding, FindingKind, VerifyHost};
-use crate::journal::{DIRECTORY, JournalImage, Owner, check_owner};
+use crate::journal::{DIRECTORY, JournalImage, Mismatch, find_mismatch};
 use crate::read_only::View;
 use crate::{LedgerImage, Superblock};
 
@@ -13,15 +13,16 @@ pub(super) fn verify_journals(
     ledgers: &LedgerImage,
     host: &mut dyn VerifyHost,
 ) -> JournalImage {
-    if let (Some(superblock), Ok(owner)) = (superblock, Owner::read(boot))
-        && let Err(mismatch) = check_owner(owner, &superblock, ledgers)
-    {
+    if let Some(Ok(Some(mismatch))) = superblock.map(|it| find_mismatch(boot, &it, ledgers)) {
         host.finding(Finding::of(
             FindingKind::JournalMismatch,
             DIRECTORY,
             mismatch.to_string(),
         ));
-        return JournalImage::default();
+        // No startup replays the journal of another node or run.
+        if !matches!(mismatch, Mismatch::Lost { .. }) {
+            return JournalImage::default();
+        }
     }
 
     let image = JournalImage::read(boot, ledgers).unwrap_or_else(|failed| {

@@ -7,11 +7,11 @@ use std::error::Error;
 
 use highwater_base::disk::BootDisk;
 use highwater_base::mutants::mutant;
-use highwater_base::{ClusterId, NodeId};
+use highwater_base::{ClusterId, CoreId, NodeId};
 
 use super::DIRECTORY;
 use super::image::{JournalError, at, list};
-use super::ring::core_of;
+use super::ring::{FIRST_SEQUENCE, core_of};
 use crate::superblock::JOURNAL_VERSION;
 use crate::{LedgerImage, Superblock};
 
@@ -26,7 +26,7 @@ pub struct Owner {
 /// Why a journal does not belong to a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
-    #[error("it is missing or an old copy, and run {run} did not stop cleanly")]
+    #[error("it is missing, incomplete or an old copy, and run {run} did not stop cleanly")]
     Lost { run: u64 },
     #[error("it belongs to node {} of cluster {}", .0.node_id.0, .0.cluster_id)]
     Foreign(Owner),
@@ -110,29 +110,43 @@ pub fn is_needed(owner: Option<Owner>, superblock: &Superblock) -> bool {
     !superblock.clean_shutdown || owner.is_some_and(|it| it.run > superblock.served_run)
 }
 
-/// Checks that a startup may replay and claim the journal of `owner`.
+/// Why a startup must not replay and claim the journal: that could lose records, also another node's.
 ///
 /// # Errors
-/// That could lose records of this node, or of another one.
-pub fn check_owner(
-    owner: Option<Owner>,
+/// The directory cannot be listed.
+pub fn find_mismatch(
+    boot: &dyn BootDisk,
     superblock: &Superblock,
     ledgers: &LedgerImage,
-) -> Result<(), Mismatch> {
+) -> Result<Option<Mismatch>, JournalError> {
+    let (owner, run) = (Owner::read(boot)?, superblock.served_run);
+    let is_required = superblock.journal_version > 0;
     if let Some(owner) = owner.filter(|_| !mutant("J01")) {
         if owner != Owner::of(superblock, owner.run) {
-            return Err(Mismatch::Foreign(owner));
+            return Ok(Some(Mismatch::Foreign(owner)));
         }
-        if owner.run > superblock.sequence.max(ledgers.newest_run()) {
-            return Err(Mismatch::Newer { run: owner.run });
+        // Only an interrupted startup has claimed without serving. Offline tools raise the sequence too.
+        let known = if superblock.clean_shutdown || is_required {
+            run
+        } else {
+            superblock.sequence
+        };
+        if owner.run > known.max(ledgers.newest_run()) {
+            return Ok(Some(Mismatch::Newer { run: owner.run }));
         }
     }
 
-    let run = superblock.served_run;
-    if superblock.journal_version > 0 && owner.is_none_or(|it| it.run < run) && !mutant("J02") {
-        return Err(Mismatch::Lost { run });
-    }
-    Ok(())
+    let entries = list(boot, DIRECTORY)?;
+    let lacks_file = |core: u16| {
+        ledgers.journal_released(CoreId(core), run) >= FIRST_SEQUENCE
+            && !entries
+                .iter()
+                .any(|it| core_of(&it.name) == Some(core.into()))
+    };
+    let is_lost = owner.is_none_or(|it| {
+        it.run < run || it.run == run && (0..superblock.served_cores).any(lacks_file)
+    });
+    Ok((is_required && is_lost && !mutant("J02")).then_some(Mismatch::Lost { run }))
 }
 
 /// Begins a run after the replay, and returns its number. `superblock` is ready for

@@ -22,6 +22,8 @@ const AHEAD_BLOCKS: u64 = 2 * ZERO_BLOCKS;
 /// After so many blocks the core counts as busy, and zeroes the rest of the lap at once. Otherwise its
 /// appends would meet zeros for a long time.
 const BUSY_BLOCKS: u64 = ZERO_BLOCKS;
+/// Block 0 counts as released once there is a file. So the ledger shows that a missing one is a loss.
+pub(super) const FIRST_SEQUENCE: u64 = 1;
 /// How long a disk is left alone that had no room for the file.
 const RETRY_MS: u64 = 10_000;
 
@@ -130,8 +132,15 @@ impl Store {
         } else {
             ring.blocks.min(written_bytes / BLOCK_BYTES)
         };
-        ring.state = State::Ready(self.files.attach(path, &mut self.outbox));
+        let file = self.files.attach(path, &mut self.outbox);
+        self.begin_journal(file);
         Ok(())
+    }
+
+    fn begin_journal(&mut self, file: FileId) {
+        self.journal.ring.state = State::Ready(file);
+        self.journal.ring.used = FIRST_SEQUENCE..FIRST_SEQUENCE;
+        self.ledger.release_journal(FIRST_SEQUENCE);
     }
 
     /// Makes the file once the core has a log, so that its first record finds a journal.
@@ -188,7 +197,7 @@ impl Store {
         let ring = &mut self.journal.ring;
         match (ring.state, result) {
             (State::Creating(file), Ok(_)) => {
-                ring.state = State::Ready(file);
+                self.begin_journal(file);
                 self.prepare_journal(now);
             }
             (State::Creating(file), Err(_)) => {

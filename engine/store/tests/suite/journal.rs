@@ -349,7 +349,7 @@ fn a_full_disk_stops_neither_settling_nor_logs_that_get_no_journal() {
 fn rot_in_the_journal_is_a_hole() {
     for block in 0..3 {
         let (mut world, _) = journalled(Quorum::OfOne);
-        world.disk.flip(JOURNAL, block, 999);
+        world.disk.flip(JOURNAL, 1 + block, 999);
         let (found, verdicts) = verify(&world.disk);
         let (_, report) = after_power_loss(&mut world, Quorum::OfOne);
         let from = 2 + block as i64;
@@ -369,7 +369,7 @@ fn rot_in_the_journal_is_a_hole() {
 fn damage_in_front_of_the_last_mark_took_the_records_behind_it_along() {
     let (mut world, logs) = journalled(Quorum::OfOne);
     rounds(&mut world, &logs, 2);
-    world.disk.flip(JOURNAL, 2, 999);
+    world.disk.flip(JOURNAL, 3, 999);
     let (_, report) = after_power_loss(&mut world, Quorum::OfOne);
     assert_eq!(report.holes, [Hole { from: 4, to: 5 }]);
     assert_eq!(report.end, Offset(7));

@@ -113,17 +113,19 @@ fn only_the_own_journal_of_the_last_run_is_accepted() {
                 lost,
             ),
             (
-                Some(Owner { run: 99, ..own }),
-                Err(Mismatch::Newer { run: 99 }),
+                Some(Owner {
+                    run: run + 1,
+                    ..own
+                }),
+                Err(Mismatch::Newer { run: run + 1 }),
             ),
             (Some(other_node), Err(Mismatch::Foreign(other_node))),
             (Some(other_cluster), Err(Mismatch::Foreign(other_cluster))),
         ] {
-            assert_eq!(
-                journal::check_owner(owner, &stored, &ledgers),
-                expected,
-                "{owner:?}"
-            );
+            disk.remove(journal::DIRECTORY).expect("writable");
+            owner.inspect(|it| it.claim(disk, 1).expect("room"));
+            let found = journal::find_mismatch(disk, &stored, &ledgers).expect("readable");
+            assert_eq!(found, expected.err(), "{owner:?}");
         }
 
         // Earlier releases read these bytes as one number, and know those up to 4.
