@@ -24,6 +24,15 @@ const STEPS_PER_SHARE: usize = 256;
 pub struct Total(Arc<AtomicUsize>);
 
 impl Total {
+    #[must_use]
+    pub fn get(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub fn add(&self, amount: usize) {
+        self.0.fetch_add(amount, Ordering::Relaxed);
+    }
+
     /// Adds `amount` unless the total would exceed `max`. For rare changes that need an exact limit.
     #[must_use]
     pub fn try_add(&self, amount: usize, max: usize) -> bool {
@@ -34,7 +43,7 @@ impl Total {
         fits
     }
 
-    /// Takes back what [`Total::try_add`] has added.
+    /// Takes back what was added.
     pub fn subtract(&self, amount: usize) {
         self.0.fetch_sub(amount, Ordering::Relaxed);
     }

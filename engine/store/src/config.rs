@@ -49,6 +49,8 @@ pub struct StoreConfig {
     pub volume: VolumeGauge,
     /// The space that all cores need for files of which the journals have acknowledged records.
     pub owed_bytes: Total,
+    /// The bytes of large appends that all cores are writing.
+    pub writing_bytes: Total,
     /// `producer.id.expiration.ms`
     pub producer_id_expiration_ms: i64,
     /// The node's memory for producer tables.
@@ -79,6 +81,7 @@ impl Default for StoreConfig {
             preallocation_bytes: 256 << 20,
             volume: VolumeGauge::default(),
             owed_bytes: Total::default(),
+            writing_bytes: Total::default(),
             producer_id_expiration_ms: 24 * 3600 * 1000,
             retention_check_interval_ms: 5 * 60 * 1000,
             quarantine_ms: 0,

@@ -22,7 +22,7 @@ use crate::segment_writes::Readiness;
 use crate::shutdown::Shutdown;
 use crate::store::{Store, StoreEvent};
 use crate::tail::InFlight;
-use crate::utilization::{Target, Utilization};
+use crate::utilization::Utilization;
 use crate::{LedgerFlush, Mark};
 
 /// With so many dirty logs or fewer, each write is its own barrier.
@@ -70,7 +70,7 @@ pub(crate) struct GroupCommit {
 }
 
 impl GroupCommit {
-    pub fn new(groups: usize) -> GroupCommit {
+    pub fn new(groups: usize, utilization: Utilization) -> GroupCommit {
         let group = || Group {
             state: GroupState::Free,
             writes_in_flight: 0,
@@ -83,7 +83,7 @@ impl GroupCommit {
             writing: Vec::new(),
             groups: (0..=groups).map(|_| group()).collect(),
             times_ns: Vec::with_capacity(TIMES_KEPT_MAX),
-            utilization: Utilization::default(),
+            utilization,
         }
     }
 
@@ -100,14 +100,13 @@ impl GroupCommit {
             let Group {
                 issued_ns, bytes, ..
             } = self.groups[group];
-            self.note_time(now, issued_ns, Target::Segment, bytes);
+            self.note_time(now, issued_ns, bytes);
         }
     }
 
     /// Appends are durable whose writes were issued then.
-    pub fn note_time(&mut self, now: Now, issued_ns: u64, target: Target, bytes: usize) {
-        self.utilization
-            .note(target, bytes, issued_ns, now.monotonic_ns);
+    pub fn note_time(&mut self, now: Now, issued_ns: u64, bytes: usize) {
+        self.utilization.end(bytes, issued_ns, now.monotonic_ns);
         if self.times_ns.len() < TIMES_KEPT_MAX {
             self.times_ns
                 .push(now.monotonic_ns.saturating_sub(issued_ns));
@@ -211,6 +210,10 @@ impl Store {
         entry.bytes = writing
             .map(|log| self.logs[*log].tail.next_write_bytes())
             .sum();
+        if group != SETTLING_GROUP {
+            self.group_commit.utilization.begin(entry.bytes);
+        }
+
         for at in 0..count {
             let log = self.group_commit.writing[at];
             self.issue_write(now, log, group as u8, count <= INDIVIDUALLY_DURABLE_MAX);

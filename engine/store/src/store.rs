@@ -43,6 +43,7 @@ use crate::shutdown::Shutdown;
 use crate::tokens::{TokenKind, may_have_lost_writes};
 use crate::truncate::quarantine::Quarantine;
 pub use crate::truncate::quarantine::TruncatedBytes;
+use crate::utilization::Utilization;
 use crate::{LedgerError, Mark, MarksLedger, PartitionKey};
 
 /// The logs of one core.
@@ -120,7 +121,10 @@ impl Store {
         );
         Store {
             buffers: Buffers::new(config.tail_cache_bytes),
-            group_commit: GroupCommit::new(config.barriers_in_flight_max),
+            group_commit: GroupCommit::new(
+                config.barriers_in_flight_max,
+                Utilization::new(config.writing_bytes.clone()),
+            ),
             journal: Journal::new(&config),
             producer_memory: ProducerMemory::new(&config),
             trimming: Trimming::new(&config),

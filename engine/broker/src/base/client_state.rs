@@ -31,6 +31,8 @@ pub struct Totals {
     aborted_bytes: Total,
     /// The disk space for acknowledged records whose files do not exist yet.
     pub owed_bytes: Total,
+    /// The bytes of large appends on their way to the disk.
+    pub writing_bytes: Total,
 }
 
 /// Each of the [`Totals`] with its configured limit.

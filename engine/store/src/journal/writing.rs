@@ -21,7 +21,6 @@ use crate::outbox::SHORT_WRITE;
 use crate::shutdown::Shutdown;
 use crate::store::Store;
 use crate::tokens::{TokenKind, token};
-use crate::utilization::Target;
 
 /// Larger batches are written twice only while the device has bandwidth to spare.
 pub(crate) const SMALL_BATCH_BYTES_MAX: usize = 32 << 10;
@@ -236,6 +235,7 @@ impl Store {
             flight.requests_left += 1;
             start += len;
         }
+        self.group_commit.utilization.begin(flight.buffer.filled());
         self.journal.writes.under_way.push_back(flight);
         if self.config.barrier == Barrier::DeviceFlush && (shares_device || mutant("J06")) {
             self.ledger_lag.note_device_flush();
@@ -272,12 +272,8 @@ impl Store {
         {
             let flight = self.journal.writes.under_way.pop_front();
             let mut flight = flight.expect("looked at just now");
-            self.group_commit.note_time(
-                now,
-                flight.issued_ns,
-                Target::Journal,
-                flight.written_bytes,
-            );
+            self.group_commit
+                .note_time(now, flight.issued_ns, flight.written_bytes);
             for (log, end) in flight.ends.drain(..) {
                 self.advance(now, log, end);
             }

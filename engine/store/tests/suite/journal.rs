@@ -161,7 +161,7 @@ fn larger_batches_are_journalled_only_while_the_device_has_bandwidth_to_spare() 
         (1, 100_000, 1, 0, true),
         (2, 100_000, 1, 9, true),
         (2, 100_000, 1, 0, false),
-        (1, 100_000, 9, 0, false),
+        (1, 100_000, 9, 0, true),
         (2, 30_000, 9, 0, true),
         (1, 140_000, 1, 9, false),
     ] {

@@ -159,9 +159,10 @@ fn open_store(
     image.begin_run(owner.run);
     owner.claim(disk, 1).map_err(failed)?;
     let ledger = MarksLedger::create(disk, config.core, &image, |_| true)?;
-    // A new process owes nothing.
+    // A new process has new totals.
     let config = StoreConfig {
         owed_bytes: Default::default(),
+        writing_bytes: Default::default(),
         ..config
     };
     let mut store = Store::new(config, CLUSTER, ledger);

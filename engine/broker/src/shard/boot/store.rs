@@ -45,6 +45,7 @@ impl BootFacts<'_> {
             journal_bytes: self.journal_bytes(),
             volume: self.identity.volume.clone(),
             owed_bytes: self.identity.client_state.owed_bytes.clone(),
+            writing_bytes: self.identity.client_state.writing_bytes.clone(),
             journal_logs_min: config.journal_logs_min,
             journal_settle_ms: config.journal_settle_ms,
             first_segment_bytes: config.first_segment_bytes,
