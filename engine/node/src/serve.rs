@@ -86,6 +86,7 @@ pub fn serve(
     )?;
     let reactor = ReactorConfig {
         pulse,
+        has_journal_device: journal.own_device.is_some(),
         security: security.transport,
         ..boot::reactor_config(&config, &probe, &cpus, &factory.limits)
     };

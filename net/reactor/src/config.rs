@@ -84,6 +84,8 @@ pub struct ReactorConfig {
     /// Root of all paths in disk requests.
     pub data_dir: PathBuf,
     pub direct_io: DirectIo,
+    /// Urgent writes go to another device, so bulk writes need no window.
+    pub has_journal_device: bool,
     /// The most the kernel reads ahead at once; more takes several calls.
     pub read_ahead_bytes: usize,
     /// Size of a connection's receive buffer while its frames are small.
@@ -156,6 +158,7 @@ impl Default for ReactorConfig {
             cpus: CpuPlan::default(),
             idle: Idle::Sleep,
             data_dir: PathBuf::from("."),
+            has_journal_device: false,
             direct_io: DirectIo::Direct,
             read_ahead_bytes: 128 * 1024,
             receive_buffer_bytes: 16 * 1024,

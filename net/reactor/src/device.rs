@@ -29,6 +29,8 @@ const QUIET_NS: u64 = 2_000_000;
 /// Nor is it for so long after one has ended. With only one request per write, a fast device would give
 /// background requests much less than their share.
 const GAP_NS: u64 = 500_000;
+/// After a small append, a core expects another one for so long.
+const SMALL_APPENDS_NS: u64 = 60_000_000_000;
 
 /// See the module.
 #[derive(Debug)]
@@ -39,6 +41,7 @@ pub(crate) struct Device {
     /// When a write last started or ended, and when one last ended.
     written_ns: Cell<u64>,
     ended_ns: Cell<u64>,
+    small_appends_until_ns: Cell<u64>,
     /// Background requests in order of arrival. Only the first asks the schedule, whenever `changed` is
     /// set.
     line: RefCell<VecDeque<Rc<Signal>>>,
@@ -61,6 +64,7 @@ impl Device {
             durable_in_flight: Cell::new(0),
             written_ns: Cell::new(0),
             ended_ns: Cell::new(0),
+            small_appends_until_ns: Cell::new(0),
             line: RefCell::default(),
             changed: Signal::default(),
         }
@@ -68,6 +72,19 @@ impl Device {
 
     pub fn gate(&self) -> &BulkGate {
         &self.schedule.gate
+    }
+
+    /// An urgent write begins, on this device or on the journal's own.
+    pub fn note_urgent(&self, now_ns: u64, is_elsewhere: bool) {
+        self.small_appends_until_ns.set(now_ns + SMALL_APPENDS_NS);
+        if !is_elsewhere {
+            self.gate().note_urgent(now_ns);
+        }
+    }
+
+    /// Whether a bulk write could delay a small append: one of this core, or any on this device.
+    pub fn has_small_appends(&self, now_ns: u64) -> bool {
+        now_ns < self.small_appends_until_ns.get() || self.gate().is_limited(now_ns)
     }
 
     /// Returns the time for [`Device::end_write`].

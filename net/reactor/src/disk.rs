@@ -13,6 +13,7 @@ use std::future::poll_fn;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
@@ -173,7 +174,8 @@ fn queue_transfer<S: Service>(core: &Core<S>, request: DiskRequest) {
             class: WriteClass::Urgent,
             ..
         } => {
-            core.device.gate().note_urgent(core.last_activity_ns.get());
+            core.device
+                .note_urgent(core.last_activity_ns.get(), core.config.has_journal_device);
             core.disk.hot.push(request);
         }
         _ => core.disk.hot.push(request),
@@ -350,7 +352,7 @@ async fn perform<S: Service>(
 
             let pieces = [kept.as_ref(), copied.as_ref()];
             match class {
-                WriteClass::Bulk => {
+                WriteClass::Bulk if core.device.has_small_appends(core.last_activity_ns.get()) => {
                     BulkWrite::new(offset, pieces)
                         .making_way(core, file, usage)
                         .await?
@@ -361,11 +363,10 @@ async fn perform<S: Service>(
                         .at_once(core, file, usage)
                         .await?
                 }
-                WriteClass::Urgent | WriteClass::Overwrite => {
+                // Bulk alone is faster in the ring, and holds up no small append there.
+                WriteClass::Urgent | WriteClass::Overwrite | WriteClass::Bulk => {
                     let file = opening::open(core, file, usage).await?;
-                    for piece in pieces.into_iter().flatten() {
-                        write_all(&file, piece).await?;
-                    }
+                    write_pieces(&file, kept, copied).await?;
                 }
             }
             Ok(part.end)
@@ -381,6 +382,39 @@ async fn perform<S: Service>(
         }
         ref other => unreachable!("{other:?} does not go through the ring"),
     }
+}
+
+/// Writes both pieces at once and ends when both are written.
+async fn write_pieces(file: &File, first: Option<Piece>, second: Option<Piece>) -> io::Result<()> {
+    let (first, second) = match (first, second) {
+        (Some(first), Some(second)) => (first, second),
+        (Some(one), None) | (None, Some(one)) => return write_all(file, &one).await,
+        (None, None) => return Ok(()),
+    };
+    let (mut first, mut second) = (
+        pin!(write_all(file, &first)),
+        pin!(write_all(file, &second)),
+    );
+    let (mut first_end, mut second_end) = (None, None);
+    poll_fn(|context| {
+        if first_end.is_none()
+            && let Poll::Ready(end) = first.as_mut().poll(context)
+        {
+            first_end = Some(end);
+        }
+        if second_end.is_none()
+            && let Poll::Ready(end) = second.as_mut().poll(context)
+        {
+            second_end = Some(end);
+        }
+        if first_end.is_some() && second_end.is_some() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    })
+    .await;
+    first_end.into_iter().chain(second_end).collect()
 }
 
 /// Writes all of a piece: what the kernel leaves of it is written by a further call.

@@ -216,7 +216,7 @@ impl Store {
         let mut start = 0;
         let is_plain = self.is_journal_write_through() && (!ring.lacks_zeros || mutant("S13"));
         let shares_device = self.config.journal_barrier.is_none();
-        let class = match shares_device && flight.is_urgent {
+        let class = match flight.is_urgent {
             true => WriteClass::Urgent,
             false => WriteClass::Overwrite,
         };
