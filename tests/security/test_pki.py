@@ -2,6 +2,7 @@
 
 import re
 import ssl
+import time
 from argparse import Namespace
 from pathlib import Path
 
@@ -280,6 +281,16 @@ def test_a_revoked_node_is_excluded(args: Namespace, path: Path) -> None:
         until(lambda: not is_whole(), "node 1 is missing")
         for partition in range(3):
             cluster.site.admin("produce", "t", "-p", partition, "-b", cluster[2].address, stdin="a")
+
+        def controller() -> list[int]:
+            metrics = {node: metrics_of(cluster.site, cluster[node]) for node in (2, 3)}
+            return [node for node in metrics if metrics[node]["highwater_active_controller"]]
+
+        # A controller that yields to node 1 would do so within two seconds.
+        elected = until(controller, "node 2 or 3 is the controller")
+        for _ in range(50):
+            time.sleep(0.1)
+            assert controller() == elected, "the controller has resigned"
         certify(1)
         until(is_whole, "node 1 is back with a new certificate", 60)
 
