@@ -65,7 +65,8 @@ pub struct JournalFigures {
     pub unsettled_bytes: u64,
     /// Since when the oldest of those has waited, by the monotonic clock.
     pub unsettled_since_ns: Option<u64>,
-    /// Bytes of its file that are not released.
+    /// The size of its file, and the bytes that are not released.
+    pub size_bytes: u64,
     pub used_bytes: u64,
     /// Memory of the tail cache that holds what is not settled, and the bound of that.
     pub pinned_bytes: usize,
@@ -107,6 +108,7 @@ impl Store {
     #[must_use]
     pub fn journal_figures(&self) -> JournalFigures {
         JournalFigures {
+            size_bytes: self.config.journal_bytes,
             used_bytes: self.journal.ring.used_bytes(),
             ..self.journal.settling.figures()
         }

@@ -234,7 +234,7 @@ impl Shard {
             ),
             core(
                 "journal_bytes",
-                config.journal_bytes as usize,
+                journal.size_bytes as usize,
                 journal.used_bytes as usize,
             ),
             core(
