@@ -30,7 +30,7 @@ const SHARED_BYTES: u64 = 256 << 10;
 const WRITE_BLOCKS_MAX: u64 = 128;
 /// Where no cache is flushed, writes overlap freely, so up to this many are in flight. Those beyond
 /// `barriers_in_flight_max` are short, which bounds their memory.
-const WRITE_THROUGH_FLIGHTS_MAX: usize = 8;
+const WRITE_THROUGH_FLIGHTS_MAX: usize = 16;
 const SHORT_WRITE_BLOCKS_MAX: u64 = 4;
 /// Bulk writes make way for appends up to this size. Larger ones are the full batches of bulk producers.
 const URGENT_BYTES_MAX: usize = 8 << 10;

@@ -140,16 +140,16 @@ fn only_the_own_journal_of_the_last_run_is_accepted() {
 fn the_journals_own_device_decides_how_it_is_written() {
     use Barrier::{DeviceFlush, WriteThrough};
     for (barrier, own, expected) in [
-        (WriteThrough, None, vec![false; 8]),
+        (WriteThrough, None, vec![false; 16]),
         (WriteThrough, Some(DeviceFlush), vec![true; 2]),
-        (DeviceFlush, Some(WriteThrough), vec![false; 8]),
+        (DeviceFlush, Some(WriteThrough), vec![false; 16]),
     ] {
         let (mut world, log) = warm(StoreConfig {
             barrier,
             journal_barrier: own,
             ..config()
         });
-        for _ in 0..10 {
+        for _ in 0..20 {
             world.append(log, &Batch::of(1, 10)).expect("room");
             world.end_turn();
         }
