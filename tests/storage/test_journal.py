@@ -122,6 +122,8 @@ def test_damage_is_a_hole_and_another_number_of_cores_is_none(args, directory):
 def test_a_missing_journal_stops_the_node_and_loses_nothing(args, directory):
     data_dir, own, moved = directory / "data", directory / "own", directory / "moved"
     refused_start(args.binary, data_dir, "journal_dir", "mount", sets=[f"journal_dir={own}"])
+    refused_start(args.binary, data_dir, "an empty directory", sets=[f"journal_dir={directory}"])
+    assert not (data_dir / "journal").is_symlink()
     own.mkdir()
     with running(args, data_dir, sets=[*SETS, f"journal_dir={own}"]) as broker:
         begin(broker)
@@ -133,6 +135,7 @@ def test_a_missing_journal_stops_the_node_and_loses_nothing(args, directory):
     own.mkdir()
     said = refused_start(args.binary, data_dir, own, "missing")
     assert "journal-mismatch" in str(commands.log_verify(args.binary, data_dir).told)
+    assert "missing" in commands.run(args.binary, "doctor", "--data-dir", data_dir).stdout
 
     without = shutil.copytree(data_dir, directory / "without")
     shutil.copytree(moved, without / "journal", dirs_exist_ok=True)
@@ -150,7 +153,7 @@ def test_no_other_node_and_no_copy_takes_a_journal(args, directory):
     sets = [*SETS, f"journal_dir={own}"]
     with running(args, data_dir, sets=sets) as broker:
         begin(broker)
-        refused_start(args.binary, directory / "other", data_dir, sets=sets)
+        refused_start(args.binary, directory / "other", "another process", sets=sets)
     backup = shutil.copytree(data_dir, directory / "backup", symlinks=True)
     end = kill_with_journal(args, data_dir)
 

@@ -38,7 +38,7 @@ pytestmark = [pytest.mark.middle, pytest.mark.xdist_group("storage-format")]
 
 SETS = [
     "first_segment_bytes=65536", "topic.segment.bytes=1048576", "offsets_topic_partitions=2",
-    "group_initial_rebalance_delay_ms=0", "idle=sleep",
+    "group_initial_rebalance_delay_ms=0", "idle=sleep", "journal_bytes=1048576",
 ]
 JOURNAL = ["journal_logs_min=1", "journal_bytes=4194304", "journal_settle_ms=600000"]
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]

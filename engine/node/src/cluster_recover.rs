@@ -12,7 +12,7 @@ use highwater_broker::cluster::copying::COPY_PATH;
 use highwater_gossip::discovery::Voter;
 use highwater_reactor::{OsBootDisk, lock_data_dir};
 use highwater_security::acl::{Acl, AclFilter};
-use highwater_store::{LedgerImage, Superblock};
+use highwater_store::Superblock;
 use serde::Serialize;
 
 use crate::boot::BootError;
@@ -169,8 +169,7 @@ pub fn recover(args: &RecoverArgs) -> Result<String, BootError> {
             "{shown}: {error}. If spare/superblock is there, start and stop the node once to restore it"
         ))
     })?;
-    let ledgers = LedgerImage::read_of(&disk, superblock.runs()).map_err(BootError::of)?;
-    crate::journal_dir::check_owner(&args.data_dir, 0, &disk, &superblock, &ledgers)?;
+    crate::journal_dir::check_offline(&args.data_dir)?;
     let NodeId(node_id) = superblock.node_id;
     let address = args
         .address

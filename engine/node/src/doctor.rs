@@ -240,11 +240,18 @@ fn check_barrier(probe: &DiskProbe) -> Check {
 }
 
 fn check_journal(data_dir: &Path) -> Check {
+    if let Err(error) = crate::journal_dir::check_offline(data_dir) {
+        return problem(
+            "journal",
+            error.0,
+            "see \"A lost journal\" in docs/operations.md",
+        );
+    }
     match crate::journal_dir::is_needed(data_dir) {
         false => ok("journal", "not in use: the segments hold every record"),
         true => ok(
             "journal",
-            "in use: stop the node cleanly before you copy single partitions or go back to an older version",
+            "in use: stop the node cleanly before you copy single partitions or downgrade",
         ),
     }
 }

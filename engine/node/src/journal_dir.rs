@@ -32,30 +32,80 @@ pub(crate) struct JournalDir {
 }
 
 impl JournalDir {
-    /// Links, locks and examines the directory. `data` describes the data directory, which is locked.
+    /// Locks, examines and links the directory. `data` describes the data directory, which is locked.
     pub fn open(config: &NodeConfig, data: &DiskProbe) -> Result<JournalDir, BootError> {
-        let wanted = &config.journal_dir;
+        let (data_dir, wanted) = (&config.data_dir, &config.journal_dir);
         if !wanted.is_empty() {
-            link(&config.data_dir, Path::new(wanted))
-                .map_err(|error| BootError(format!("journal_dir = {wanted:?}: {error}")))?;
+            let moved = JournalDir::move_to(Path::new(wanted), data_dir, data);
+            if let Some(journal) =
+                moved.map_err(|error| BootError(format!("journal_dir = {wanted:?}: {error}")))?
+            {
+                return Ok(journal);
+            }
         }
 
-        let path = config.data_dir.join(DIRECTORY);
+        let path = data_dir.join(DIRECTORY);
         if !path.is_symlink() && !path.exists() {
             return Ok(JournalDir::default());
         }
-        JournalDir::examine(&config.data_dir, data).map_err(|error| {
-            let path = path.read_link().unwrap_or(path);
+        JournalDir::examine(&path, data_dir, data).map_err(|error| {
+            let link = path
+                .read_link()
+                .map(|it| format!(", a link to {}", it.display()));
             BootError(format!(
-                "cannot use the journal in {}: {error}",
-                path.display()
+                "cannot use {}{}: {error}",
+                path.display(),
+                link.unwrap_or_default()
             ))
         })
     }
 
-    fn examine(data_dir: &Path, data: &DiskProbe) -> Result<JournalDir, Box<dyn Error>> {
+    /// Points `journal/` at `wanted`; `None` if it stays as it is. The files behind a former link remain.
+    fn move_to(
+        wanted: &Path,
+        data_dir: &Path,
+        data: &DiskProbe,
+    ) -> Result<Option<JournalDir>, Box<dyn Error>> {
+        // The node does not create it, because its device may not be mounted.
+        let target = wanted
+            .canonicalize()
+            .map_err(|error| format!("{error}; mount its device, or create the directory"))?;
         let path = data_dir.join(DIRECTORY);
-        let directory = File::open(&path)
+        if path.canonicalize().is_ok_and(|it| it == target) {
+            return Ok(None);
+        }
+        if target.starts_with(data_dir.canonicalize()?) {
+            return Err("it is within data_dir; choose a directory outside".into());
+        }
+        require_journal_or_empty(&target)?;
+        let journal = JournalDir::examine(&target, data_dir, data)?;
+
+        if let Ok(former) = path.read_link() {
+            tracing::warn!(from = %former.display(), to = %target.display(), "the journal moves");
+            fs::remove_file(&path)?;
+        } else if path.exists() {
+            if is_needed(data_dir) {
+                tracing::warn!(
+                    "journal_dir takes effect after a clean stop; the former journal is in use"
+                );
+                return Ok(None);
+            }
+            fs::remove_dir_all(&path)?;
+        }
+        symlink(&target, &path)?;
+
+        // The operator may have made the directory a moment ago, and a power loss must not take it away.
+        rustix::fs::syncfs(File::open(&target)?)?;
+        File::open(data_dir)?.sync_all()?;
+        Ok(Some(journal))
+    }
+
+    fn examine(
+        path: &Path,
+        data_dir: &Path,
+        data: &DiskProbe,
+    ) -> Result<JournalDir, Box<dyn Error>> {
+        let directory = File::open(path)
             .map_err(|error| format!("{error}; mount its device, or set journal_dir"))?;
         // Some network filesystems cannot lock a directory. The owner's file still protects it there.
         if flock(&directory, FlockOperation::NonBlockingLockExclusive)
@@ -64,12 +114,7 @@ impl JournalDir {
             return Err("another process is using it; give this node its own journal_dir".into());
         }
 
-        if path.is_symlink() {
-            reserve_for(data_dir, &path)?;
-        }
-
-        let is_elsewhere = directory.metadata()?.dev() != data_dir.metadata()?.dev();
-        let probe = highwater_reactor::probe_disk(&path)?;
+        let probe = highwater_reactor::probe_disk(path)?;
         if let (None, Some(found)) = (&data.buffered, &probe.buffered) {
             return Err(format!(
                 "it has no direct I/O: {}; use a plain directory of ext4 or XFS",
@@ -77,16 +122,54 @@ impl JournalDir {
             )
             .into());
         }
+        if !path.canonicalize()?.starts_with(data_dir.canonicalize()?) {
+            reserve_for(data_dir, path)?;
+        }
 
         // The node opens all of its files in the same way.
         let probe = DiskProbe {
             buffered: data.buffered.clone(),
             ..probe
         };
+        let is_elsewhere = directory.metadata()?.dev() != data_dir.metadata()?.dev();
         Ok(JournalDir {
             own_device: is_elsewhere.then_some(probe),
             _lock: Some(directory),
         })
+    }
+}
+
+/// A startup removes files that are named like those of a journal.
+fn require_journal_or_empty(directory: &Path) -> Result<(), Box<dyn Error>> {
+    let entries = OsBootDisk::new(directory, false).list("")?;
+    let is_journal = entries
+        .iter()
+        .any(|it| it.name == DATA_DIR_NOTE || Owner::parse(&it.name).is_some());
+    match entries.iter().find(|it| it.name != "lost+found") {
+        Some(other) if !is_journal => {
+            Err(format!("it holds {:?}; choose an empty directory", other.name).into())
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// A core that finds no space for its file works without a journal, and nothing else would show that.
+pub(crate) fn warn_of_little_space(config: &NodeConfig, cores: usize) {
+    let Ok(volume) = rustix::fs::statvfs(config.data_dir.join(DIRECTORY)) else {
+        return;
+    };
+    let files = OsBootDisk::new(&config.data_dir, false).list(DIRECTORY);
+    let held_bytes: u64 = files.iter().flatten().map(|it| it.size_bytes).sum();
+
+    let usable_bytes = held_bytes + volume.f_bavail * volume.f_frsize;
+    let needed_bytes = config.journal_bytes.saturating_mul(cores as u64);
+    if usable_bytes < needed_bytes {
+        tracing::warn!(
+            usable_bytes,
+            needed_bytes,
+            "the journal's device is too full, so small records \
+            may be slower; free space there, or lower journal_bytes"
+        );
     }
 }
 
@@ -97,9 +180,17 @@ fn reserve_for(data_dir: &Path, journal: &Path) -> Result<(), Box<dyn Error>> {
     let noted = fs::read(&note)
         .ok()
         .map(|bytes| PathBuf::from(OsString::from_vec(bytes)));
+    let target = journal.canonicalize()?;
+    let links_here = |other: &Path| {
+        other
+            .join(DIRECTORY)
+            .canonicalize()
+            .is_ok_and(|it| it == target)
+    };
+
     match noted.and_then(|it| it.canonicalize().ok()) {
         Some(same) if same == own => Ok(()),
-        Some(other) if other.join(DIRECTORY).canonicalize().ok() == Some(journal.canonicalize()?) => Err(format!(
+        Some(other) if links_here(&other) => Err(format!(
             "it belongs to the data directory {other:?}; give this node its own journal_dir, or remove \
              the link `journal` there if that directory is obsolete"
         )
@@ -108,41 +199,6 @@ fn reserve_for(data_dir: &Path, journal: &Path) -> Result<(), Box<dyn Error>> {
             Ok(OsBootDisk::new(journal, false).write_whole(DATA_DIR_NOTE, own.as_os_str().as_bytes())?)
         }
     }
-}
-
-/// Points `journal/` at `wanted`. The files behind a former link stay as they are.
-fn link(data_dir: &Path, wanted: &Path) -> Result<(), Box<dyn Error>> {
-    // The node does not create it, because its device may not be mounted.
-    let target = wanted.read_dir().and_then(|_| wanted.canonicalize());
-    let target =
-        target.map_err(|error| format!("{error}; mount its device, or create the directory"))?;
-    let path = data_dir.join(DIRECTORY);
-    if path.canonicalize().is_ok_and(|it| it == target) {
-        return Ok(());
-    }
-    if target.starts_with(data_dir.canonicalize()?) {
-        return Err("it is within data_dir; choose a directory outside".into());
-    }
-
-    reserve_for(data_dir, &target)?;
-
-    if let Ok(former) = path.read_link() {
-        tracing::warn!(from = %former.display(), to = %target.display(), "the journal's directory changes");
-        fs::remove_file(&path)?;
-    } else if path.exists() {
-        if is_needed(data_dir) {
-            tracing::warn!(
-                "journal_dir takes effect after a clean stop; the journal in data_dir is in use"
-            );
-            return Ok(());
-        }
-        fs::remove_dir_all(&path)?;
-    }
-    symlink(&target, &path)?;
-
-    // The operator may have made the directory a moment ago, and a power loss must not take it away.
-    rustix::fs::syncfs(File::open(&target)?)?;
-    Ok(File::open(data_dir)?.sync_all()?)
 }
 
 /// Whether the journal of a data directory may hold records that no segment has.
@@ -154,8 +210,8 @@ pub(crate) fn is_needed(data_dir: &Path) -> bool {
     }
 }
 
-/// Rejects a journal that is missing or foreign, before the startup changes any log. `accepted_loss` is
-/// the run whose journal may be missing.
+/// Rejects a journal that is missing or foreign, before the startup changes any log.
+/// `accepted_loss` is the run whose journal may be missing.
 pub(crate) fn check_owner(
     data_dir: &Path,
     accepted_loss: u64,
@@ -193,4 +249,15 @@ pub(crate) fn check_owner(
         "cannot use the journal in {}: {mismatch}. {remedy}",
         path.display()
     )))
+}
+
+/// [`check_owner`] for an offline tool. An unreadable superblock or ledger is that tool's to report.
+pub(crate) fn check_offline(data_dir: &Path) -> Result<(), BootError> {
+    let disk = OsBootDisk::new(data_dir, false);
+    if let Ok(superblock) = Superblock::open(&disk)
+        && let Ok(ledgers) = LedgerImage::read_of(&disk, superblock.runs())
+    {
+        check_owner(data_dir, 0, &disk, &superblock, &ledgers)?;
+    }
+    Ok(())
 }

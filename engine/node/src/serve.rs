@@ -22,7 +22,7 @@ use highwater_store::{Superblock, SuperblockError};
 use crate::boot::{self, BootError, Membership, ShardFactory};
 use crate::cluster_file::{self, ClusterFile};
 use crate::cpus::CpuChoice;
-use crate::journal_dir::JournalDir;
+use crate::journal_dir::{JournalDir, warn_of_little_space};
 use crate::ops::{Shards, process_figures};
 use crate::own_address::OwnAddress;
 use crate::quarantine_count::quarantine_source;
@@ -41,10 +41,7 @@ pub fn serve(
     pulse: Option<Pulse>,
     ready: impl FnOnce(SocketAddr, Option<&str>) + Send,
 ) -> Result<Ending, BootError> {
-    // The operations thread starts before the cores; signals are the reactor's all the same.
-    highwater_reactor::hold_signals();
-    private_files::restrict_new();
-    let supervisor = &Supervisor::start().map_err(BootError::of)?;
+    let supervisor = &prepare_process()?;
     let (mut config, cpus) = fit_machine(&config)?;
     let _helpers = cpus.pinned.as_ref().and_then(confine_helpers);
     let material = Material::load(&config).map_err(BootError)?;
@@ -57,9 +54,8 @@ pub fn serve(
     let (addresses, bound) = boot::hold_addresses(&config, cpus.cores, for_nodes)?;
     let listen = bound[0];
     let security = material.start(&mut config, &bound).map_err(BootError)?;
-    let (probe, journal, mut disk, superblock) = open_data_dir(&config)?;
+    let (probe, journal, mut disk, superblock) = open_data_dir(&config, cpus.cores)?;
     let config = Arc::new(config);
-    let volume = highwater_reactor::watch_volume(&config.data_dir).map_err(BootError::of)?;
     let running = Arc::default();
     let mut identity = NodeIdentity {
         bucket: crate::bucket::start(&config, cpus.cores, Arc::clone(&running))?,
@@ -70,7 +66,7 @@ pub fn serve(
         security: Arc::new(security.node),
         config: Arc::clone(&config),
         cores: cpus.cores,
-        volume,
+        volume: highwater_reactor::watch_volume(&config.data_dir).map_err(BootError::of)?,
     };
     let (node, endpoint) = start_endpoint(&mut identity, security.ops)?;
     let metrics = endpoint.as_ref().map(Endpoint::address);
@@ -110,9 +106,18 @@ pub fn serve(
     Ok(ending)
 }
 
+/// What has to happen before the first thread starts, and before the first file is made.
+fn prepare_process() -> Result<Supervisor, BootError> {
+    // The operations thread starts before the cores; signals are the reactor's all the same.
+    highwater_reactor::hold_signals();
+    private_files::restrict_new();
+    Supervisor::start().map_err(BootError::of)
+}
+
 /// Formats an empty directory.
 fn open_data_dir(
     config: &NodeConfig,
+    cores: usize,
 ) -> Result<(DiskProbe, JournalDir, OsBootDisk, Superblock), BootError> {
     let probe = highwater_reactor::probe_disk(&config.data_dir).map_err(BootError::of)?;
     require_flushes(&probe, config.allow_no_barrier)?;
@@ -123,6 +128,7 @@ fn open_data_dir(
     let journal = JournalDir::open(config, &probe)?;
     if let Some(device) = &journal.own_device {
         tracing::info!(device = %device.device.name, "the journal has a device of its own");
+        warn_of_little_space(config, cores);
         require_flushes(device, config.allow_no_barrier)?;
     }
     Ok((probe, journal, disk, superblock))

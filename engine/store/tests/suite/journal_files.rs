@@ -175,3 +175,14 @@ fn a_flush_of_another_device_does_not_confirm_the_marks() {
         );
     }
 }
+
+#[test]
+fn the_only_copy_of_an_essential_log_does_not_depend_on_another_device() {
+    let (mut world, log) = warm(StoreConfig {
+        journal_barrier: Some(Barrier::PerWrite),
+        ..config()
+    });
+    world.store.set_essential(log);
+    produce(&mut world, log, 2);
+    assert_eq!(world.store.settled_end(log), Offset(5));
+}
