@@ -118,6 +118,7 @@ impl Node {
             tail_cache_bytes: 1 << 20,
             ..StoreConfig::default()
         };
+        config.volume.set_reserve_bytes(32 << 20);
         let mut store = Store::new(config, CLUSTER, MarksLedger::new(core, ledgers));
         let mut recover = |store: &mut Store, partition| {
             let recovered = store.recover(disk, spec(partition), ledgers, now);
