@@ -9,7 +9,7 @@ whole cache:
   virtio+lvm             ext4 over LVM, on a drive without FUA            one barrier is shared
   loop                   ext4                                             shared
   loop/ext4-journal      data=journal: direct I/O is buffered             each write
-  loop/ext4-fscrypt      an encrypted directory: buffered                 each write
+  loop/ext4-fscrypt      an encrypted directory                           each write, if buffered
   loop/xfs               without reflink                                  shared
   loop/xfs-reflink       copies of the live directory made meanwhile      each write
   loop/btrfs             copy on write                                    each write
@@ -29,6 +29,7 @@ from kit import machine
 from power_cuts import disks
 from power_cuts.cutting import MARKS, cut_power, on
 from power_cuts.systems import Highwater
+from suite import needs
 
 pytestmark = MARKS
 
@@ -66,7 +67,6 @@ CASES = (
     on("virtio+lvm", "shared", None),
     on("loop", "shared", None),
     on("loop/ext4-journal", "each write", None),
-    on("loop/ext4-fscrypt", "each write", None),
     on("loop/xfs", "shared", None),
     on("loop/xfs-reflink", "each write", reflink_copies),
     on("loop/btrfs", "each write", None),
@@ -78,6 +78,27 @@ def test_the_barrier_is_right(args, setup, expected, beside):
     system = Highwater(args.binary)
     _, barrier = cut_power(system, setup, args.seed, cuts=40, seconds=10, beside=beside)
     assert barrier == expected
+
+
+@pytest.mark.needs(needs.Package("fincore", "util-linux-extra"))
+@pytest.mark.parametrize("setup", [on("loop/ext4-fscrypt")])
+def test_the_barrier_is_right_with_encryption(args, setup):
+    """Some kernels have direct I/O for encrypted files. The page cache shows that."""
+    expected = set()
+
+    def probe(mount_point):
+        path = Path(mount_point, "highwater", "probe")
+        machine.run("dd", "if=/dev/urandom", f"of={path}", "bs=4096", "count=1", "oflag=direct")
+        # A buffered fallback drops its pages after a write, but not after a read.
+        machine.run("dd", f"if={path}", "of=/dev/null", "bs=4096", "count=1", "iflag=direct")
+        cached = int(subprocess.check_output(["fincore", "--noheadings", "--output=PAGES", path]))
+        expected.add("each write" if cached else "shared")
+        path.unlink()
+        return contextlib.nullcontext()
+
+    system = Highwater(args.binary)
+    _, barrier = cut_power(system, setup, args.seed, cuts=40, seconds=10, beside=probe)
+    assert {barrier} == expected
 
 
 def test_doctor_says_that_tmpfs_is_memory(args, directory):
