@@ -11,6 +11,11 @@ const FIRST_ID: u32 = 1 << 16;
 /// File ids the store may use end here.
 const ID_LIMIT: u32 = 1 << 31;
 
+/// The core a checkpoint or a journal is of.
+pub(crate) fn core_of(name: &str) -> Option<u16> {
+    name.strip_prefix("core-")?.parse().ok()
+}
+
 /// What a file is called, relative to the data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FileName {

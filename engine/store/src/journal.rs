@@ -42,6 +42,7 @@ pub use owner::{Mismatch, Owner, begin_run, find_mismatch, is_needed};
 pub use replay::{Replayed, replay};
 pub(crate) use settling::Journalled;
 pub(crate) use writing::SMALL_BATCH_BYTES_MAX;
+pub use writing::URGENT_BYTES_MAX;
 
 /// Where the journals are in a data directory.
 pub const DIRECTORY: &str = "journal";

@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use highwater_base::{NodeId, Now};
 use highwater_links::{Backlog, Delivery};
+use highwater_store::journal::URGENT_BYTES_MAX;
 use highwater_store::{LogId, Store};
 
 use super::narrow_window::NarrowWindow;
@@ -17,8 +18,7 @@ use super::narrow_window::NarrowWindow;
 const SKIPPING_LOG_BYTES_MAX: usize = 32 << 10;
 /// ...until so many bytes have skipped it since it last moved. Bulk would starve otherwise.
 const SKIPPED_BYTES_MAX: usize = 256 << 10;
-/// A log with so few bytes narrows the window for a while. More are the full batches of bulk producers.
-const URGENT_BYTES_MAX: usize = 8 << 10;
+/// An urgent append narrows the window for so long.
 const NARROW_MS: u64 = 2000;
 
 #[derive(Debug)]

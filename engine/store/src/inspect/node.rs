@@ -9,10 +9,11 @@ use highwater_base::zeros::is_zero;
 use highwater_base::{ClusterId, CoreId, Position};
 
 use super::journal::verify_journals;
-use super::places::{core_of, is_ledger, list, report_unknown};
+use super::places::{is_ledger, list, report_unknown};
 use super::{Finding, FindingKind, LogImage, PartitionVerdict, VerifyHost, read_checkpoint};
 use crate::LedgerImage;
 use crate::checkpoint::DIRECTORY as CHECKPOINT_DIRECTORY;
+use crate::files::core_of;
 use crate::journal::{DIRECTORY as JOURNAL_DIRECTORY, JournalImage};
 use crate::ledger::{COPIES, DIRECTORY as MARKS_DIRECTORY, cores_found, path_of, read_what_can_be};
 use crate::marks::{BlockHeader, PartitionKey, SNAPSHOT_ENDS, decode_block};

@@ -7,6 +7,7 @@ use super::NodeFacts;
 use super::journal::AfterReplay;
 use super::{Finding, FindingKind, VerifyHost};
 use crate::checkpoint::DIRECTORY as CHECKPOINT_DIRECTORY;
+use crate::files::core_of;
 use crate::journal::DIRECTORY as JOURNAL_DIRECTORY;
 use crate::ledger::DIRECTORY as MARKS_DIRECTORY;
 use crate::log_file::LogFile;
@@ -75,11 +76,6 @@ pub(super) fn is_ledger(name: &str) -> bool {
     rest.is_some_and(|(core, file)| {
         core.parse::<u16>().is_ok() && matches!(file, "0a" | "0b" | "1a" | "1b")
     })
-}
-
-/// The core a checkpoint or a journal is of.
-pub(super) fn core_of(name: &str) -> Option<u16> {
-    name.strip_prefix("core-")?.parse().ok()
 }
 
 /// A partition's directory.

@@ -11,7 +11,8 @@ use highwater_base::{ClusterId, CoreId, NodeId};
 
 use super::DIRECTORY;
 use super::image::{JournalError, at, list};
-use super::ring::{FIRST_SEQUENCE, core_of};
+use super::ring::FIRST_SEQUENCE;
+use crate::files::core_of;
 use crate::superblock::JOURNAL_VERSION;
 use crate::{LedgerImage, Superblock};
 
@@ -95,7 +96,7 @@ impl Owner {
 /// Removes the files of the cores from `first` on.
 pub(super) fn remove_files_from(boot: &mut dyn BootDisk, first: usize) -> Result<(), JournalError> {
     for entry in list(boot, DIRECTORY)? {
-        if core_of(&entry.name).is_some_and(|core| core >= first) {
+        if core_of(&entry.name).is_some_and(|core| usize::from(core) >= first) {
             let path = format!("{DIRECTORY}/{}", entry.name);
             boot.remove(&path).map_err(at(&path))?;
         }
@@ -139,9 +140,7 @@ pub fn find_mismatch(
     let entries = list(boot, DIRECTORY)?;
     let lacks_file = |core: u16| {
         ledgers.journal_released(CoreId(core), run) >= FIRST_SEQUENCE
-            && !entries
-                .iter()
-                .any(|it| core_of(&it.name) == Some(core.into()))
+            && !entries.iter().any(|it| core_of(&it.name) == Some(core))
     };
     let is_lost = owner.is_none_or(|it| {
         it.run < run || it.run == run && (0..superblock.served_cores).any(lacks_file)

@@ -1,6 +1,6 @@
 //! The journal's file: block `n` lies at `n` modulo its length.
 //!
-//! It is made when appends first want it, zeroed ahead of its first round, and kept for later runs.
+//! It is made for the first log or append, zeroed ahead of its first round, and kept for later runs.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -11,6 +11,7 @@ use highwater_base::{CoreId, Now};
 
 use super::DIRECTORY;
 use super::image::{JournalError, at, list};
+use crate::files::core_of;
 use crate::segment::blank_block;
 use crate::store::Store;
 use crate::tokens::{TokenKind, token};
@@ -29,11 +30,6 @@ const RETRY_MS: u64 = 10_000;
 
 pub(super) fn path_of(core: CoreId) -> String {
     format!("{DIRECTORY}/core-{core}")
-}
-
-/// The core whose file has this name.
-pub(super) fn core_of(name: &str) -> Option<usize> {
-    name.strip_prefix("core-")?.parse().ok()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +112,7 @@ impl Store {
     pub fn open_journal(&mut self, boot: &mut dyn BootDisk) -> Result<(), JournalError> {
         let (ring, core) = (&mut self.journal.ring, self.config.core);
         let mut entries = list(boot, DIRECTORY)?.into_iter();
-        let Some(entry) = entries.find(|it| core_of(&it.name) == Some(core.0.into())) else {
+        let Some(entry) = entries.find(|it| core_of(&it.name) == Some(core.0)) else {
             return Ok(());
         };
 

@@ -32,8 +32,9 @@ const WRITE_BLOCKS_MAX: u64 = 128;
 /// `barriers_in_flight_max` are short, which bounds their memory.
 const WRITE_THROUGH_FLIGHTS_MAX: usize = 16;
 const SHORT_WRITE_BLOCKS_MAX: u64 = 4;
-/// Bulk writes make way for appends up to this size. Larger ones are the full batches of bulk producers.
-const URGENT_BYTES_MAX: usize = 8 << 10;
+/// Bulk makes way for appends up to this size, on the device and on links. Larger ones are the full
+/// batches of bulk producers.
+pub const URGENT_BYTES_MAX: usize = 8 << 10;
 
 /// One write.
 #[derive(Debug)]
