@@ -7,10 +7,11 @@ from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
-from kit import bucket, environments, machine, procedures
+from kit import bucket, environments, machine, operations, procedures
 from kit.cluster import NODES, Cluster
 from kit.kafka import delete_topic
 from kit.kafka_cluster import KafkaCluster
@@ -22,7 +23,8 @@ from .load_generator import PRODUCE, LoadGenerator, produce_arguments, series_of
 from .machine import say
 from .processes import Broker, run_tool
 from .tail_report import (
-    BASELINE, HIGHWATER, KAFKA, QUANTILES, RAW, RAW_SERVER, RAW_WRITE, Layout, Rounds, Window,
+    BASELINE, HIGHWATER, KAFKA, QUANTILES, RAW, RAW_SERVER, RAW_WRITE, Layout, Rounds, SlowRequest,
+    Window,
 )
 from .tail_situations import LIMIT_S, PREFIX, RECORD_BYTES, SITUATIONS, Site, Situation
 from .volumes import MIB, Volume
@@ -81,19 +83,32 @@ def produce(site: Site, topic: str, rate: float, seconds: float, warm_up_s: floa
     return series_of(report, PRODUCE)["latency"]
 
 
+def slowest_request(site: Site, topic: str, since_s: float) -> SlowRequest | None:
+    """None for a broker that does not report them, or if other requests were slower."""
+    path = "/v1/slow-requests"
+    if site.is_kafka or operations.ask(site.leader, path).status == HTTPStatus.NOT_FOUND:
+        return None
+    requests = operations.get_json(site.leader, path)["requests"]
+    timed = (it for it in requests if it["topic"] == topic and it["timestamp"] >= 1000 * since_s)
+    return next(timed, None)
+
+
 def window(site: Site, situation: Situation, rate: float) -> Window:
     bench = site.bench
     if site.is_kafka or not situation.is_cluster_new:
         topic = site.open("live")
         produce(site, topic, rate, 2 * bench.warm_up_s())
     if situation.is_topic_new:
-        return Window(produce(site, site.create("new"), rate, bench.seconds))
+        topic = site.create("new")
+        latency = produce(site, topic, rate, bench.seconds)
+        return Window(latency, slowest=slowest_request(site, topic, since_s=0))
 
     with situation.beside(site) as meter:
         before = meter() if meter else 0
-        began = time.monotonic()
+        began, since_s = time.monotonic(), time.time()
         latency = produce(site, topic, rate, bench.seconds, bench.warm_up_s())
-        return Window(latency, (meter() - before) / (time.monotonic() - began) if meter else None)
+        beside = (meter() - before) / (time.monotonic() - began) if meter else None
+        return Window(latency, beside, slowest_request(site, topic, since_s))
 
 
 def on_highwater(
@@ -213,6 +228,8 @@ def measure_layout(
         result = sides[key]()
         figures = (f"{name} {result.latency[it]:,.0f}" for name, it in QUANTILES.items())
         say(f"  {', '.join(key)}: {', '.join(figures)} µs")
+        if result.slowest:
+            say(f"    slowest: {tail_report.explained(result.slowest)}")
         return result
 
     title = str(Layout(devices[0].name, len(devices)))

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from kit import environments, pages
 
@@ -18,6 +18,8 @@ QUANTILES = {"p50": "p50_us", "p99": "p99_us", "p99.9": "p99_9_us"}
 COLOURS = {HIGHWATER: "#0072B2", BASELINE: "#999999", KAFKA: "#E69F00"}
 # Upper limits, by the number of nodes.
 OVER_KAFKA, OVER_RAW, OVER_QUIET = {1: 0.33}, {3: 3.0}, {1: 1.5, 3: 2.0}
+# An entry of `/v1/slow-requests`.
+SlowRequest = dict[str, Any]
 
 
 @dataclass(frozen=True)
@@ -26,6 +28,7 @@ class Window:
     latency: dict[str, float]
     # The rate of the situation's meter.
     beside: float | None = None
+    slowest: SlowRequest | None = None
 
 
 class Layout(NamedTuple):
@@ -42,6 +45,15 @@ Rounds = dict[tuple[str, str], list[Window]]
 
 def micros(windows: Sequence[Window], quantile: str) -> list[float]:
     return [it.latency[QUANTILES[quantile]] for it in windows]
+
+
+def explained(request: SlowRequest) -> str:
+    stages = {"unread_ns": request["unread_ns"], **(request["stages"] or {})}
+    parts = [f"{name.removesuffix('_ns')} {ns / 1e6:.1f} ms"
+             for name, ns in stages.items() if ns >= 100_000]
+    if turn := request["longest_turn"]:
+        parts.append(f"a turn of {turn['took_ns'] / 1e6:.1f} ms ({turn['work']})")
+    return ", ".join([*parts, f"{request['write_bytes_ahead'] / 1e6:.1f} MB pending"])
 
 
 def ratios(rounds: Rounds, nodes: int) -> Iterator[tuple[str, float, float | None]]:
