@@ -29,6 +29,7 @@ LARGE_SEGMENTS = f"first_segment_bytes={64 * MIB}"
 # Whether batches of 124 KiB use the journal would depend on the speed of the machine.
 DIRECT = ("journal_bytes=0",)
 GROUP_RECORDS, WINDOW_RECORDS = 4, 8
+WARM_UP_PRODUCES, WINDOW_PRODUCES = 3000, 500
 
 
 @dataclass(frozen=True)
@@ -287,6 +288,21 @@ def under_callgrind(rig: Rig) -> Iterator[tuple[Highwater, Callable[[], int]]]:
                 return callgrind.take_total(path)
 
             yield broker, take_count
+
+
+def instructions_per_produce(rig: Rig, rounds: int) -> float:
+    """Of all threads, for a record of 1 KiB with one request in flight."""
+    with under_callgrind(rig) as (broker, take_count), broker.connect() as connection:
+        kafka.create_topic(connection, TOPIC)
+        produce = producer(connection, 1)
+        produce(WARM_UP_PRODUCES)
+
+        def window() -> float:
+            produce(WINDOW_PRODUCES)
+            return take_count() / WINDOW_PRODUCES
+
+        take_count()
+        return median(window() for _ in range(rounds))
 
 
 def instructions_per_record(rig: Rig, rounds: int) -> list[float]:

@@ -17,7 +17,7 @@ from harness import cost_paths, counters, volumes
 from harness.cost_paths import Rig
 from harness.counters import Counts
 from harness.machine import CannotMeasure
-from kit import machine
+from kit import commands, machine
 from suite import needs
 
 pytestmark = [
@@ -114,6 +114,14 @@ def test_a_waiting_consumer_involves_only_the_owner(rig: Rig) -> None:
     # With fewer shards the journal takes some records, and its copies depend on timing.
     added = {name: count - alone[name] for name, count in consumed.items()}
     at_most("beyond the produce, cores=64", added, reported_copies=0.05)
+
+
+@pytest.mark.full
+def test_instructions_of_a_small_produce(rig: Rig) -> None:
+    if "not optimised" in commands.output(rig.binary, "--version"):
+        pytest.skip("it needs an optimised build")
+    count = counted(cost_paths.instructions_per_produce, rig, 5)
+    at_most("1 KiB under epoll", {"instructions": count}, instructions=24_000)
 
 
 def test_idle_partitions_in_a_session_cost_little(rig: Rig) -> None:

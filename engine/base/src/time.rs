@@ -27,3 +27,15 @@ impl Now {
             .saturating_add(milliseconds.saturating_mul(1_000_000))
     }
 }
+
+/// The earliest of some deadlines. Each turn asks for dozens, and flattening an iterator costs several
+/// times as much.
+#[inline(always)]
+#[must_use]
+pub fn earliest<const N: usize>(deadlines: [Option<u64>; N]) -> Option<u64> {
+    let mut earliest_ns = u64::MAX;
+    for deadline in &deadlines {
+        earliest_ns = earliest_ns.min(deadline.unwrap_or(u64::MAX));
+    }
+    (earliest_ns != u64::MAX).then_some(earliest_ns)
+}

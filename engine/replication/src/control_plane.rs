@@ -12,6 +12,7 @@ mod joining;
 mod role;
 mod voters;
 
+use highwater_base::time::earliest;
 use highwater_base::{Epoch, NodeId, Now, Offset, Position};
 use highwater_consensus::{Ballot, Choice, Elector, Incarnation, Message, Partition, QuorumState};
 use highwater_membership::{
@@ -524,6 +525,6 @@ impl ControlPlane {
             self.member.deadline_ns(),
             self.replicas.deadline_ns(),
         ];
-        deadlines.into_iter().flatten().min()
+        earliest(deadlines)
     }
 }

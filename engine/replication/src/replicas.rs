@@ -17,6 +17,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, VecDeque};
 
 use highwater_base::mutants::mutant;
+use highwater_base::time::earliest;
 use highwater_base::{Epoch, NodeId, Now, Offset};
 use highwater_consensus::{Assignment, Incarnation, Log, Output, Quorum, Replica};
 use highwater_store::{LogId, Store, StoreEvent};
@@ -484,7 +485,7 @@ impl Replicas {
             self.throttle.deadline_ns(),
             self.catch_up.deadline_ns(),
         ];
-        all.into_iter().flatten().min()
+        earliest(all)
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::ControlPlane;
 use crate::effect::Channel;
 use crate::{Limits, Replicas};
+use highwater_base::time::earliest;
 use highwater_base::{CoreId, NodeId, Now, Offset};
 use highwater_consensus::{Incarnation, Partition, QuorumState, VoterSet};
 use highwater_links::{Event, Identity, Links};
@@ -423,7 +424,7 @@ impl Replicator {
             self.local.generations.deadline_ns(),
             control.and_then(ControlPlane::deadline_ns),
         ];
-        deadlines.into_iter().flatten().min()
+        earliest(deadlines)
     }
 
     /// Ends a turn: followers get what their logs lack. Empty the queue of effects, then call

@@ -178,6 +178,10 @@ impl Store {
         if self.group_commit.groups[SETTLING_GROUP].state != GroupState::Free {
             return;
         }
+        if self.journal.settling.due.is_empty() {
+            return self.issue_creates();
+        }
+
         let mut bytes = 0;
         while self.group_commit.writing.len() < SETTLING_WRITES_MAX
             && bytes < SETTLING_BYTES_MAX

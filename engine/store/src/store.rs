@@ -10,6 +10,7 @@
 
 use highwater_base::disk::{BootDisk, DiskCompletion, DiskError, DiskRequest};
 use highwater_base::mutants::mutant;
+use highwater_base::time::earliest;
 use highwater_base::{ClusterId, Epoch, Now, Offset};
 
 pub use crate::append::{AppendError, Appended};
@@ -336,7 +337,7 @@ impl Store {
             self.removals.deadline_ns(),
             self.scrub_deadline_ns(),
         ];
-        all.into_iter().flatten().min()
+        earliest(all)
     }
 
     /// Issues what waits, as far as there are places and memory for it.

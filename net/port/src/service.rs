@@ -145,6 +145,11 @@ pub trait Service: Sized + 'static {
     /// Everything queued on a connection has been handed to the kernel.
     fn on_drained(&mut self, now: Now, connection: ConnectionId, out: &mut Outbox<Self::Message>);
 
+    /// Whether the coming [`Service::on_drained`] may leave work, so that a turn has to end after it.
+    fn needs_turn_after_drain(&self, _connection: ConnectionId) -> bool {
+        true
+    }
+
     /// The host has to close a connection soon, and asks after each [`Service::on_drained`] whether no
     /// request is in progress. With `is_urgent` the service works towards such a moment.
     fn quiesce(&mut self, _connection: ConnectionId, _is_urgent: bool) -> bool {

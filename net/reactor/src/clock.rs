@@ -2,22 +2,35 @@
 
 use std::io::Read;
 use std::sync::OnceLock;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use highwater_base::Now;
 
-static START: OnceLock<Instant> = OnceLock::new();
+static START_NS: OnceLock<u64> = OnceLock::new();
+
+/// The standard library's conversions cost more than the call itself.
+#[inline]
+fn read_ns(clock: libc::clockid_t) -> u64 {
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: the struct lives for the call, which cannot fail for a clock that every kernel has.
+    unsafe { libc::clock_gettime(clock, &mut time) };
+    time.tv_sec.max(0) as u64 * 1_000_000_000 + time.tv_nsec as u64
+}
+
+/// [`Now::monotonic_ns`], without a look at the other clock.
+pub(crate) fn monotonic_ns() -> u64 {
+    let start_ns = *START_NS.get_or_init(|| read_ns(libc::CLOCK_MONOTONIC));
+    read_ns(libc::CLOCK_MONOTONIC).saturating_sub(start_ns)
+}
 
 /// The present moment on both clocks.
 #[must_use]
 pub fn now() -> Now {
-    let start = START.get_or_init(Instant::now);
-    let wall = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
     Now {
-        monotonic_ns: start.elapsed().as_nanos() as u64,
-        wall_ms: wall.as_millis() as i64,
+        monotonic_ns: monotonic_ns(),
+        wall_ms: (read_ns(libc::CLOCK_REALTIME) / 1_000_000) as i64,
     }
 }
 

@@ -19,7 +19,7 @@ use gate::BulkGate;
 use latency::Latencies;
 pub(crate) use schedule::Schedule;
 
-use crate::clock::now;
+use crate::clock::monotonic_ns;
 use crate::signal::Signal;
 
 /// Other cores do not announce that their requests have ended.
@@ -89,7 +89,7 @@ impl Device {
 
     /// Returns the time for [`Device::end_write`].
     pub fn begin_write(&self, is_durable: bool) -> u64 {
-        let now_ns = now().monotonic_ns;
+        let now_ns = monotonic_ns();
         self.durable_in_flight
             .update(|it| it + usize::from(is_durable));
         self.written_ns.set(now_ns);
@@ -98,7 +98,7 @@ impl Device {
     }
 
     pub fn end_write(&self, started_ns: u64, bytes: usize, is_durable: bool) {
-        let (now_ns, was_shared) = (now().monotonic_ns, self.schedule.was_shared(started_ns));
+        let (now_ns, was_shared) = (monotonic_ns(), self.schedule.was_shared(started_ns));
         self.durable_in_flight
             .update(|it| it - usize::from(is_durable));
         let is_slow =
@@ -121,7 +121,7 @@ impl Device {
 
     /// The background bytes that may be in flight; `None` while no core writes.
     pub fn limit(&self) -> Option<u64> {
-        self.schedule.limit(now().monotonic_ns)
+        self.schedule.limit(monotonic_ns())
     }
 
     fn is_between_writes(&self, now_ns: u64) -> bool {
@@ -137,9 +137,9 @@ impl Device {
         if self.line.borrow().len() > 1 {
             own.wait().await;
         }
-        let (since_ns, mut ended_ns) = (now().monotonic_ns, self.ended_ns.get());
+        let (since_ns, mut ended_ns) = (monotonic_ns(), self.ended_ns.get());
         let started_ns = loop {
-            let now_ns = now().monotonic_ns;
+            let now_ns = monotonic_ns();
             if self.durable_in_flight() > 0 {
                 self.schedule.note_writing(now_ns);
             }
@@ -171,7 +171,7 @@ impl Drop for Grant<'_> {
     fn drop(&mut self) {
         self.device
             .schedule
-            .end(self.started_ns, now().monotonic_ns, self.bytes);
+            .end(self.started_ns, monotonic_ns(), self.bytes);
         self.device.changed.set();
     }
 }

@@ -145,7 +145,10 @@ impl FileThreads {
     }
 
     fn wake_waiting(&self) {
-        self.waiting.borrow_mut().drain(..).for_each(Waker::wake);
+        let mut waiting = self.waiting.borrow_mut();
+        if !waiting.is_empty() {
+            waiting.drain(..).for_each(Waker::wake);
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use highwater_port::Service;
 
-use crate::clock::now;
+use crate::clock::monotonic_ns;
 use crate::config::Idle;
 use crate::core_state::Core;
 use crate::file_threads::FileThreads;
@@ -24,7 +24,7 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
         core.idle.wait().await;
         while core.device.durable_in_flight() == 0 && !FileThreads::is_busy() && !core.stopped.get()
         {
-            let current = now().monotonic_ns;
+            let current = monotonic_ns();
             if current.saturating_sub(core.last_activity_ns.get()) >= spin_ns {
                 break;
             }

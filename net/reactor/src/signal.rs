@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
-use crate::clock::now;
+use crate::clock::monotonic_ns;
 use crate::parking::Parking;
 
 /// A flag that one task waits for. Setting it before the wait is not lost.
@@ -108,7 +108,7 @@ pub(crate) async fn wake_yielded() {
     let mut tasks = Vec::new();
     loop {
         poll_fn(|context| YIELDED.with(|list| list.poll(context))).await;
-        parking.pass_by(now().monotonic_ns).await;
+        parking.pass_by(monotonic_ns()).await;
         YIELDED.with(|list| list.wake_all(&mut tasks));
     }
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use highwater_port::Service;
 
-use crate::clock::now;
+use crate::clock::monotonic_ns;
 use crate::core_state::Core;
 use crate::parking::Parking;
 use crate::signal::{Signal, yield_now};
@@ -47,7 +47,7 @@ impl<M> Slices<M> {
 
     /// Counts a step that has just ended against the slice.
     pub fn charge(&self, began_ns: u64) {
-        let took_ns = now().monotonic_ns - began_ns;
+        let took_ns = monotonic_ns() - began_ns;
         self.spent_ns.update(|it| it + took_ns);
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use highwater_port::Service;
 
-use crate::clock::now;
+use crate::clock::monotonic_ns;
 use crate::core_state::Core;
 
 /// Shortest time between two calls.
@@ -17,7 +17,7 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
     let mut not_before_ns = 0;
     loop {
         let deadline = core.service(Service::next_deadline_ns);
-        let current = now().monotonic_ns;
+        let current = monotonic_ns();
         let wait = match deadline {
             Some(deadline) => {
                 let wait = deadline.max(not_before_ns).saturating_sub(current);
@@ -30,7 +30,7 @@ pub(crate) async fn run<S: Service>(core: Rc<Core<S>>) {
         // Woken early when the service wants an earlier deadline.
         let _ = monoio::time::timeout(wait, core.timer.wait()).await;
         core.armed_deadline_ns.set(u64::MAX);
-        let current = now().monotonic_ns;
+        let current = monotonic_ns();
         let due = core.service(Service::next_deadline_ns);
         // A deadline that stays in the past must not keep the core from everything else.
         if current >= not_before_ns && due.is_some_and(|deadline| deadline <= current) {

@@ -82,7 +82,11 @@ pub(crate) fn flush<S: Service>(
         wake_writer(core, connection);
     } else if !connection.writer_busy.get() {
         match send_memory(core, connection) {
-            Ok(Progress::Empty) => return drained(core, connection),
+            Ok(Progress::Empty) => {
+                let needs_turn = core.turn.is_set()
+                    || core.service(|service| service.needs_turn_after_drain(connection.id));
+                return drained(core, connection, needs_turn);
+            }
             Ok(Progress::Full | Progress::File) => wake_writer(core, connection),
             Err(error) => return fail(core, connection, &error),
         }
@@ -135,8 +139,12 @@ pub(crate) fn let_go<S: Service>(core: &Core<S>, connection: &Connection<S::Mess
     connection.sent.set(0);
 }
 
-fn drained<S: Service>(core: &Rc<Core<S>>, connection: &Connection<S::Message>) {
+fn drained<S: Service>(core: &Rc<Core<S>>, connection: &Connection<S::Message>, needs_turn: bool) {
     core.step(|service, now, out| service.on_drained(now, connection.id, out));
+    if !needs_turn {
+        core.turn.clear();
+    }
+
     let wear = connection.tls.borrow().as_deref().map(Session::key_wear);
     if connection.closing.borrow().is_some() {
         connection.shut_down();
@@ -320,7 +328,7 @@ async fn run<S: Service>(core: Rc<Core<S>>, connection: Rc<Connection<S::Message
             break;
         }
         match result {
-            Ok(()) => drained(&core, &connection),
+            Ok(()) => drained(&core, &connection, true),
             Err(error) => fail(&core, &connection, &error),
         }
         connection.writer.wait().await;

@@ -8,6 +8,7 @@ pub mod transactions;
 use std::any::Any;
 
 use highwater_base::CoreId;
+use highwater_base::time::earliest;
 use highwater_meta::config::NodeConfig;
 
 use crate::base::client_state::Limits;
@@ -51,7 +52,7 @@ macro_rules! coordinators {
 
             #[inline]
             pub fn deadline_ns(&self) -> Option<u64> {
-                [$($(#[$only])? self.$name.deadline_ns()),*].into_iter().flatten().min()
+                earliest([$($(#[$only])? self.$name.deadline_ns()),*])
             }
 
             /// The requests of this core's clients that wait for coordinators.

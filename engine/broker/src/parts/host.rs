@@ -20,6 +20,7 @@ use std::sync::Arc;
 use highwater_base::account::{Account, Accounts};
 use highwater_base::coordinator::{Output, Ticket, WriteId};
 use highwater_base::disk::DiskError;
+use highwater_base::time::earliest;
 use highwater_base::transaction::{Claim, Marker, ProducerEpoch};
 use highwater_base::{BatchHeader, CoreId, Epoch, ErrorCode, Now, Offset};
 use highwater_meta::change::ChangeOutcome;
@@ -340,7 +341,7 @@ impl<C: Coordinator> Host<C> {
 
     pub fn deadline_ns(&self) -> Option<u64> {
         let deadlines = [self.coordinator.deadline_ns(), self.loads.retry_at_ns];
-        deadlines.into_iter().flatten().min()
+        earliest(deadlines)
     }
 
     fn tick(&mut self, cx: &mut HostContext<'_>) {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use highwater_base::account::Accounts;
 use highwater_base::disk::{DiskCompletion, FileId};
+use highwater_base::time::earliest;
 use highwater_base::{CoreId, Now};
 use highwater_port::{
     CloseReason, ConnectError, ConnectionClass, ConnectionId, ConnectionInfo, CoreGauges,
@@ -247,6 +248,16 @@ impl Service for Shard {
         }
     }
 
+    fn needs_turn_after_drain(&self, connection: ConnectionId) -> bool {
+        // Acknowledgements hold no memory of the store, so only a move or a stop waits for them.
+        let is_producer = self.core.connections.get(connection).is_some_and(|state| {
+            state.client.answered_ns.is_some()
+                && state.client.fetch_answered_ns.is_none()
+                && state.moving_to.is_none()
+        });
+        !is_producer || self.core.stop != Stop::Serving
+    }
+
     fn quiesce(&mut self, connection: ConnectionId, is_urgent: bool) -> bool {
         let state = self.core.connections.get_mut(connection);
         state.is_some_and(|it| it.quiesce(is_urgent))
@@ -419,7 +430,7 @@ impl Service for Shard {
             owners.bucket.deadline_ns(core),
             owners.checkpoints.deadline_ns(core),
         ];
-        deadlines.into_iter().flatten().min()
+        earliest(deadlines)
     }
 
     fn end_turn(&mut self, now: Now, out: &mut Outbox<Message>) {

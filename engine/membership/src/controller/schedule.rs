@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
 use highwater_base::NodeId;
+use highwater_base::time::earliest;
 use highwater_consensus::Partition;
 
 use super::{Controller, Output};
@@ -134,6 +135,6 @@ impl Controller {
             self.leases.deadline_ns(),
             Some(self.rebalance_at_ns),
         ];
-        deadlines.into_iter().flatten().min()
+        earliest(deadlines)
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Condvar, Mutex};
 
 use super::window::Window;
-use crate::clock::now;
+use crate::clock::monotonic_ns;
 
 /// Bulk writes stay limited for so long after an urgent one.
 const LIMITED_NS: u64 = 2_000_000_000;
@@ -36,9 +36,9 @@ impl BulkGate {
     pub fn pass<T>(&self, wanted: usize, write: impl FnOnce(usize) -> T) -> T {
         let bytes = self.wait(wanted);
 
-        let began_ns = now().monotonic_ns;
+        let began_ns = monotonic_ns();
         let result = write(bytes);
-        let took_ns = now().monotonic_ns - began_ns;
+        let took_ns = monotonic_ns() - began_ns;
 
         self.window.lock().expect(POISONED).end(bytes, took_ns);
         self.has_room.notify_one();

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
+use highwater_base::time::earliest;
 use highwater_base::{CoreId, ErrorCode, NodeId, Offset};
 use highwater_consensus::VoterSet;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, Origin};
@@ -203,7 +204,7 @@ impl NodeMetadata {
             self.forwarding.deadline_ns(),
             self.publisher.step_at_ns,
         ];
-        deadlines.into_iter().flatten().min()
+        earliest(deadlines)
     }
 
     pub(crate) fn tick(&mut self, cx: &mut Context<'_>) {
