@@ -17,7 +17,7 @@ use crate::encrypted::Decryptor;
 use crate::mailbox::{Arrival, Envelope, Socket};
 use crate::receive_budget::{ReceiveBudget, pages_for};
 use crate::receive_buffer::{Front, ReceiveBuffer};
-use crate::signal::yield_now;
+use crate::signal::{Signal, yield_now};
 use crate::stream::Stream;
 use crate::{admission, closings, dial, pending_logins, slices, writer};
 
@@ -133,10 +133,11 @@ async fn run<S: Service>(
     let budget = &core.classes.of(connection.info.class).receive_budget;
     let lease = &connection.lease;
     let mut report_at_ns = 0;
+    let next_slice = Rc::<Signal>::default();
     let is_encrypted = connection.tls.borrow().is_some();
     let mut decryptor = is_encrypted.then(|| Decryptor::new(&core.config, &connection));
     let end = loop {
-        if let Some(end) = frames(&core, &connection, &mut buffer).await {
+        if let Some(end) = frames(&core, &connection, &mut buffer, &next_slice).await {
             break end;
         }
         if connection.info.class == ConnectionClass::Peer && !buffer.unread().is_empty() {
@@ -157,6 +158,10 @@ async fn run<S: Service>(
         core.stalls
             .note(&connection.large_frame, buffer.large_frame_bytes());
         buffer.offer(|head, len| core.ask(|it| it.divert(now(), connection.id, head, len)));
+        if limit_read(&core, &connection, &mut buffer) {
+            slices::wait(&core, &next_slice).await;
+            core.slices.use_up();
+        }
         let result;
         match &mut decryptor {
             None => (result, buffer) = stream.read(buffer).await,
@@ -193,6 +198,23 @@ async fn run<S: Service>(
         connection.reader.wait().await;
     }
     drop(stream);
+}
+
+/// Keeps the next read of a client short while the core has small appends. Returns whether it is a part of
+/// a large request, and so waits for a slice: many connections would otherwise copy megabytes in one turn.
+fn limit_read<S: Service>(
+    core: &Core<S>,
+    connection: &Connection<S::Message>,
+    buffer: &mut ReceiveBuffer,
+) -> bool {
+    let is_limited = connection.info.class == ConnectionClass::Client
+        && core.device.has_small_appends(core.last_activity_ns.get());
+    buffer.read_bytes_max = if is_limited {
+        slices::SLICE_BYTES
+    } else {
+        usize::MAX
+    };
+    is_limited && buffer.large_frame_bytes() > Some(slices::SLICE_BYTES / 2)
 }
 
 /// Waits until the connection holds `bytes` of receive memory. False if it closes first.
@@ -271,6 +293,7 @@ async fn frames<S: Service>(
     core: &Rc<Core<S>>,
     connection: &Rc<Connection<S::Message>>,
     buffer: &mut ReceiveBuffer,
+    next_slice: &Rc<Signal>,
 ) -> Option<End<S::Message>> {
     let (mut in_a_row, mut has_slice) = (0, false);
     loop {
@@ -297,7 +320,7 @@ async fn frames<S: Service>(
         let is_urgent = connection.info.class == ConnectionClass::Peer
             || core.service(|service| service.is_urgent(buffer.frame(frame).bytes()));
         if !is_urgent && !std::mem::take(&mut has_slice) && !core.slices.has_room() {
-            slices::wait(core).await;
+            slices::wait(core, next_slice).await;
             has_slice = true;
             // The connection may have been paused or closed meanwhile.
             continue;

@@ -35,6 +35,8 @@ pub(crate) struct ReceiveBuffer {
     /// Whether the service has seen the head of the front frame, and where it wants the rest.
     is_offered: bool,
     diversion: Option<Diversion>,
+    /// The most that the next read takes.
+    pub read_bytes_max: usize,
 }
 
 /// What is at the front of the buffer.
@@ -66,6 +68,7 @@ impl ReceiveBuffer {
             heads_left: 0,
             is_offered: false,
             diversion: None,
+            read_bytes_max: usize::MAX,
         }
     }
 
@@ -227,10 +230,12 @@ impl ReceiveBuffer {
             limit = limit.min(self.start + HEAD_BYTES + if awaits_head { 0 } else { front });
         }
         assert!(end < limit, "there is room to read into");
-        match &mut self.diversion {
+        let room = match &mut self.diversion {
             Some(diversion) => diversion.claim.room(),
             None => &mut self.memory.room()[..limit - end],
-        }
+        };
+        let len = room.len().min(self.read_bytes_max);
+        &mut room[..len]
     }
 
     /// Counts bytes the kernel has appended.

@@ -1,7 +1,8 @@
 //! Work that can wait runs in slices of time, and the core serves new inputs between two of them.
 //!
-//! That is a client's request that is not urgent, and each step of a background job. Disk completions,
-//! peers and urgent requests never wait here, so one slice of each kind at most is ahead of them.
+//! That is a client's request that is not urgent, and each step of a background job. Beside small appends
+//! it is also each read of a client's large request. Disk completions, peers and urgent requests never wait
+//! here, so one slice of each kind at most is ahead of them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -16,6 +17,8 @@ use crate::signal::{Signal, yield_now};
 
 /// A slice ends with the step that passes this time.
 pub(crate) const SLICE_NS: u64 = 250_000;
+/// The most that a core receives in one slice.
+pub(crate) const SLICE_BYTES: usize = 128 << 10;
 
 /// The current slice of a core, and the work that waits for the next ones.
 pub(crate) struct Slices<M> {
@@ -51,16 +54,22 @@ impl<M> Slices<M> {
         self.spent_ns.update(|it| it + took_ns);
     }
 
+    /// Ends the slice, for work that the kernel does on the next entry into the ring.
+    pub fn use_up(&self) {
+        self.spent_ns.set(SLICE_NS);
+    }
+
     pub fn push_job(&self, message: M) {
         self.jobs.borrow_mut().push_back(message);
         self.has_jobs.set();
     }
 }
 
-/// Waits until the caller may step one request. The caller does not cancel the wait.
-pub(crate) async fn wait<S: Service>(core: &Core<S>) {
-    let (slices, own) = (&core.slices, Rc::<Signal>::default());
-    slices.line.borrow_mut().push_back(Rc::clone(&own));
+/// Waits until the caller may step one request or read. `own` is used for nothing else meanwhile, and the
+/// caller does not cancel the wait.
+pub(crate) async fn wait<S: Service>(core: &Core<S>, own: &Rc<Signal>) {
+    let slices = &core.slices;
+    slices.line.borrow_mut().push_back(Rc::clone(own));
     if slices.line.borrow().len() > 1 {
         own.wait().await;
     }
