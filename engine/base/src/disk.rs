@@ -102,6 +102,8 @@ pub enum WriteClass {
     Overwrite,
     /// It may be large, and may reach new blocks. It makes way for urgent writes.
     Bulk,
+    /// Like `Bulk`, but small appends will soon need the room that it frees. It goes ahead of other bulk.
+    Pressing,
     /// Nobody waits for it: it goes behind everything else.
     Aside,
 }

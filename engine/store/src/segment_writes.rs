@@ -137,6 +137,10 @@ impl Store {
 
     pub(crate) fn issue_write(&mut self, now: Now, log: LogId, group: u8, individually: bool) {
         let (barrier, is_large) = (self.config.barrier, self.has_much_to_write(log));
+        let class = match usize::from(group) == SETTLING_GROUP && self.is_journal_filling_up() {
+            true => WriteClass::Pressing,
+            false => WriteClass::Bulk,
+        };
         let state = &mut self.logs[log];
         let tail = state.tail.first_unwritten().expect("it has bytes to write");
         let is_followed = usize::from(group) != SETTLING_GROUP
@@ -184,7 +188,7 @@ impl Store {
             start,
             len,
             durable,
-            class: WriteClass::Bulk,
+            class,
         };
         self.outbox.request(write_token(log, group), write);
         self.prepare_ahead(now, log);

@@ -6,7 +6,7 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::{AsRawFd, RawFd};
 
-use highwater_base::disk::FileId;
+use highwater_base::disk::{FileId, WriteClass};
 use highwater_base::mutants::mutant;
 use highwater_port::Service;
 
@@ -63,6 +63,7 @@ impl<'a> BulkWrite<'a> {
         core: &Core<S>,
         file: FileId,
         usage: Usage,
+        class: WriteClass,
     ) -> io::Result<()> {
         let gate = core.device.gate();
         if self.len() <= SMALL_BYTES_MAX || !gate.is_limited(core.last_activity_ns.get()) {
@@ -76,7 +77,7 @@ impl<'a> BulkWrite<'a> {
             let mut done = 0;
             while done < self.len() {
                 let write = |bytes| self.write_range(fd, done..done + bytes).map(|()| bytes);
-                done += gate.pass(self.len() - done, write)?;
+                done += gate.pass(class, self.len() - done, write)?;
             }
             if usage == Usage::Durable && !mutant("R14") {
                 // SAFETY: no memory is involved.

@@ -66,6 +66,15 @@ struct Queue {
 impl Queue {
     fn push(&self, request: DiskRequest) {
         self.requests.borrow_mut().push_back(request);
+        self.wake_worker();
+    }
+
+    fn push_front(&self, request: DiskRequest) {
+        self.requests.borrow_mut().push_front(request);
+        self.wake_worker();
+    }
+
+    fn wake_worker(&self) {
         if let Some(worker) = self.idle_workers.borrow_mut().pop() {
             worker.wake();
         }
@@ -167,7 +176,12 @@ fn queue_transfer<S: Service>(core: &Core<S>, request: DiskRequest) {
             core.disk.bulk_reads.push(request)
         }
         DiskOperation::Write {
-            class: WriteClass::Bulk,
+            class: WriteClass::Pressing,
+            len,
+            ..
+        } if len > SMALL_BYTES_MAX => core.disk.large_writes.push_front(request),
+        DiskOperation::Write {
+            class: WriteClass::Bulk | WriteClass::Pressing,
             ..
         } => core.disk.small_writes.push(request),
         DiskOperation::Write {
@@ -350,25 +364,7 @@ async fn perform<S: Service>(
                 offset,
             });
 
-            let pieces = [kept.as_ref(), copied.as_ref()];
-            match class {
-                WriteClass::Bulk if core.device.has_small_appends(core.last_activity_ns.get()) => {
-                    BulkWrite::new(offset, pieces)
-                        .making_way(core, file, usage)
-                        .await?
-                }
-                // The schedule has already admitted it.
-                WriteClass::Aside => {
-                    BulkWrite::new(offset, pieces)
-                        .at_once(core, file, usage)
-                        .await?
-                }
-                // Bulk alone is faster in the ring, and holds up no small append there.
-                WriteClass::Urgent | WriteClass::Overwrite | WriteClass::Bulk => {
-                    let file = opening::open(core, file, usage).await?;
-                    write_pieces(&file, kept, copied).await?;
-                }
-            }
+            write(core, (file, usage), class, offset, kept, copied).await?;
             Ok(part.end)
         }
         DiskOperation::Read {
@@ -381,6 +377,32 @@ async fn perform<S: Service>(
             read_all(&file, buffer, part, offset).await
         }
         ref other => unreachable!("{other:?} does not go through the ring"),
+    }
+}
+
+/// Writes two adjacent pieces in the ring or on a helper thread, as their class requires.
+async fn write<S: Service>(
+    core: &Core<S>,
+    (file, usage): (FileId, Usage),
+    class: WriteClass,
+    offset: u64,
+    kept: Option<Piece>,
+    copied: Option<Piece>,
+) -> io::Result<()> {
+    let bulk = || BulkWrite::new(offset, [kept.as_ref(), copied.as_ref()]);
+    match class {
+        WriteClass::Bulk | WriteClass::Pressing
+            if core.device.has_small_appends(core.last_activity_ns.get()) =>
+        {
+            bulk().making_way(core, file, usage, class).await
+        }
+        // The schedule has already admitted it.
+        WriteClass::Aside => bulk().at_once(core, file, usage).await,
+        // Bulk alone is faster in the ring, and holds up no small append there.
+        WriteClass::Urgent | WriteClass::Overwrite | WriteClass::Bulk | WriteClass::Pressing => {
+            let file = opening::open(core, file, usage).await?;
+            write_pieces(&file, kept, copied).await
+        }
     }
 }
 
@@ -503,7 +525,9 @@ async fn zero<S: Service>(
             offset: offset + done,
         };
         let write = BulkWrite::new(piece.offset, [Some(&piece), None]);
-        write.making_way(core, file, Usage::Plain).await?;
+        write
+            .making_way(core, file, Usage::Plain, WriteClass::Bulk)
+            .await?;
         done += chunk as u64;
     }
     // The extents just written become part of the file for good.

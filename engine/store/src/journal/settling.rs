@@ -201,6 +201,13 @@ impl Store {
         }
     }
 
+    /// Whether small appends will soon find no room in the journal, or no memory.
+    pub(crate) fn is_journal_filling_up(&self) -> bool {
+        let (ring, sums) = (&self.journal.ring, &self.journal.settling.sums);
+        ring.used.end - ring.used.start > ring.blocks / 4 * USED_QUARTERS
+            || sums.pinned_bytes > sums.pinned_bytes_max / 4 * USED_QUARTERS as usize
+    }
+
     /// Somebody needs the memory.
     pub(crate) fn settle_all_soon(&mut self) {
         self.journal.settling.wanted = self.journal.ring.used.end;

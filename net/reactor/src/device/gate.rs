@@ -4,6 +4,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Condvar, Mutex};
 
+use highwater_base::disk::WriteClass;
+
 use super::window::Window;
 use crate::clock::monotonic_ns;
 
@@ -14,8 +16,10 @@ const POISONED: &str = "a panic ends the process";
 #[derive(Debug, Default)]
 pub(crate) struct BulkGate {
     limited_until_ns: AtomicU64,
-    /// Only its holder waits for the window, so the end of a write wakes one thread.
+    /// Only the first thread of each line waits for the window. So pressing writes get about half of it,
+    /// however many others wait.
     line: Mutex<()>,
+    pressing_line: Mutex<()>,
     window: Mutex<Window>,
     has_room: Condvar,
 }
@@ -33,20 +37,24 @@ impl BulkGate {
     }
 
     /// Blocks until some of `wanted` bytes may be written, and calls `write` with their number.
-    pub fn pass<T>(&self, wanted: usize, write: impl FnOnce(usize) -> T) -> T {
-        let bytes = self.wait(wanted);
+    pub fn pass<T>(&self, class: WriteClass, wanted: usize, write: impl FnOnce(usize) -> T) -> T {
+        let bytes = self.wait(class, wanted);
 
         let began_ns = monotonic_ns();
         let result = write(bytes);
         let took_ns = monotonic_ns() - began_ns;
 
         self.window.lock().expect(POISONED).end(bytes, took_ns);
-        self.has_room.notify_one();
+        self.has_room.notify_all();
         result
     }
 
-    fn wait(&self, wanted: usize) -> usize {
-        let _first = self.line.lock().expect(POISONED);
+    fn wait(&self, class: WriteClass, wanted: usize) -> usize {
+        let line = match class {
+            WriteClass::Pressing => &self.pressing_line,
+            _ => &self.line,
+        };
+        let _first = line.lock().expect(POISONED);
         let mut window = self.window.lock().expect(POISONED);
         loop {
             if let Some(bytes) = window.begin(wanted) {
@@ -54,5 +62,17 @@ impl BulkGate {
             }
             window = self.has_room.wait(window).expect(POISONED);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pressing_write_does_not_wait_in_the_line_of_the_others() {
+        let gate = BulkGate::default();
+        let _others = gate.line.lock().expect(POISONED);
+        assert_eq!(gate.pass(WriteClass::Pressing, 4096, |bytes| bytes), 4096);
     }
 }
