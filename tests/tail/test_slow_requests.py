@@ -44,3 +44,15 @@ def test_every_tool_shows_the_slowest_requests(args: argparse.Namespace, directo
         with tarfile.open(bundle) as archive:
             file = archive.extractfile(f"highwater-debug/node-{node}/v1/slow-requests")
             assert file and json.load(file)["requests"] == requests
+
+
+@pytest.mark.middle
+def test_large_requests_do_not_hide_a_small_one(args: argparse.Namespace) -> None:
+    large, small = (record_batch([bytes(it)]) for it in (900_000, 100))
+    with running(args, cores=1) as broker, broker.connect() as connection:
+        kafka.create_topic(connection, "mixed")
+        for offset, batch in enumerate([large] * 30 + [small]):
+            assert kafka.produce(connection, "mixed", batch) == (0, offset)
+
+        requests = get_json(broker, "/v1/slow-requests")["requests"]
+        assert {it["bytes"] for it in requests} == {len(large), len(small)}

@@ -88,7 +88,8 @@ pub struct Meters {
     pub produce_replication: Timer,
     pub produce_reply: Timer,
     pub slowest: Slowest,
-    pub slow_produces: SlowestByMinute<SlowProduce>,
+    /// Of small requests, then of large ones, which would otherwise take all places.
+    pub slow_produces: [SlowestByMinute<SlowProduce>; 2],
     pub writes: PendingWrites,
     pub fetch: Timer,
     pub fetch_queue: Timer,
@@ -117,7 +118,7 @@ impl Default for Meters {
             produce_replication: Timer::default(),
             produce_reply: Timer::default(),
             slowest: Slowest::default(),
-            slow_produces: SlowestByMinute::default(),
+            slow_produces: Default::default(),
             writes: PendingWrites::default(),
             fetch: Timer::default(),
             fetch_queue: Timer::default(),

@@ -2,6 +2,7 @@
 
 use highwater_base::ErrorCode;
 use highwater_ops::figures::slow::Stages;
+use highwater_store::journal::URGENT_BYTES_MAX;
 
 use super::answer::LEADERSHIP_LOST;
 use super::pending::PendingProduce;
@@ -15,10 +16,11 @@ pub(super) fn consider(core: &mut Core, pending: &PendingProduce) {
     // A request that sat in its socket during a long turn looks fast, so that turn counts too.
     let delay_ns = core.meters.since(pending.busy_since_ns);
     let now_ns = core.meters.now_ns;
-    if core.meters.slow_produces.may_take(delay_ns, now_ns)
+    let size = usize::from(pending.trace.bytes > URGENT_BYTES_MAX as u64);
+    if core.meters.slow_produces[size].may_take(delay_ns, now_ns)
         && let Some(slow) = explain(core, pending)
     {
-        core.meters.slow_produces.record(slow, delay_ns, now_ns);
+        core.meters.slow_produces[size].record(slow, delay_ns, now_ns);
     }
 }
 

@@ -7,7 +7,8 @@ use crate::core::Core;
 
 /// Requests to deleted topics are left out: without a name, nothing says who may see them.
 pub(super) fn requests(core: &Core, now: Now) -> Vec<SlowRequest> {
-    let recent = core.meters.slow_produces.recent(now.monotonic_ns);
+    let sizes = core.meters.slow_produces.iter();
+    let recent = sizes.flat_map(|it| it.recent(now.monotonic_ns));
     let named = recent.filter_map(|slow| {
         Some(SlowRequest {
             timestamp: slow.answered_ms,
