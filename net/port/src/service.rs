@@ -217,6 +217,9 @@ pub trait Service: Sized + 'static {
     /// All inputs of the turn have been stepped.
     fn end_turn(&mut self, now: Now, out: &mut Outbox<Self::Message>);
 
+    /// The end of a turn and its sends took long, on the monotonic clock.
+    fn note_long_end(&mut self, _began_ns: u64, _ended_ns: u64) {}
+
     /// The process is to end: finish, then call `Outbox::stop`. Comes once, however often it is asked.
     fn on_shutdown(&mut self, now: Now, out: &mut Outbox<Self::Message>);
 

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use highwater_base::disk::DiskRequest;
 use highwater_port::{CloseKind, Command, ConnectionClass, ConnectionId, SendPiece, Service};
 
+use crate::clock::monotonic_ns;
 use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::mailbox::Envelope;
@@ -53,9 +54,10 @@ fn end_turn<S: Service>(
     requests: &mut Vec<DiskRequest>,
     touched: &mut Vec<ConnectionId>,
 ) {
-    core.step(|service, now, out| {
+    let began_ns = core.step(|service, now, out| {
         service.end_turn(now, out);
         out.swap(commands, requests);
+        now.monotonic_ns
     });
     // The step above is the turn itself, not an input that needs another one.
     core.turn.clear();
@@ -85,6 +87,11 @@ fn end_turn<S: Service>(
         .of(ConnectionClass::Client)
         .receive_budget
         .reclaim();
+
+    let ended_ns = monotonic_ns();
+    if ended_ns >= began_ns + SLICE_NS {
+        core.ask(|service| service.note_long_end(began_ns, ended_ns));
+    }
 }
 
 fn carry_out<S: Service>(

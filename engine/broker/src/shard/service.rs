@@ -481,6 +481,10 @@ impl Service for Shard {
         self.core.meters.writes.issue(out.disk());
     }
 
+    fn note_long_end(&mut self, began_ns: u64, ended_ns: u64) {
+        self.core.meters.turns.note_long_end(began_ns, ended_ns);
+    }
+
     fn on_shutdown(&mut self, now: Now, out: &mut Outbox<Message>) {
         self.begin(now, Work::Other);
         match self.core.replicator.as_ref().and_then(Replicator::member) {

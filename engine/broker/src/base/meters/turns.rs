@@ -32,6 +32,8 @@ pub enum Work {
     Queries,
     Response,
     Monitoring,
+    /// The end of a turn, which issues writes and sends responses.
+    Output,
     #[default]
     Other,
 }
@@ -53,6 +55,7 @@ impl fmt::Display for Work {
             Work::Queries => "log queries",
             Work::Response => "long response",
             Work::Monitoring => "monitoring",
+            Work::Output => "writes and sends",
             Work::Other => "other",
         })
     }
@@ -135,15 +138,24 @@ impl Turns {
     pub fn end(&mut self, now_ns: u64) -> Option<u64> {
         let took_ns = now_ns.saturating_sub(self.began_ns.take()?);
         if took_ns >= NOTABLE_NS {
-            self.keep(now_ns, took_ns);
+            let work = self.longest_run_at(now_ns).work;
+            self.keep(now_ns, Turn { took_ns, work });
         }
         Some(took_ns)
     }
 
+    /// The end of a turn counts as a turn of its own, up to the first input that it has caused.
+    pub fn note_long_end(&mut self, began_ns: u64, ended_ns: u64) {
+        let ended_ns = self.began_ns.unwrap_or(ended_ns);
+        let (took_ns, work) = (ended_ns.saturating_sub(began_ns), Work::Output);
+        if took_ns >= NOTABLE_NS {
+            self.keep(ended_ns, Turn { took_ns, work });
+        }
+    }
+
     #[cold]
-    fn keep(&mut self, now_ns: u64, took_ns: u64) {
-        let work = self.longest_run_at(now_ns).work;
-        let turn = Turn { took_ns, work };
+    fn keep(&mut self, now_ns: u64, turn: Turn) {
+        let took_ns = turn.took_ns;
 
         // A request that is still open and saw a shorter turn has seen this one too.
         let longer = self.kept.partition_point(|(_, it)| it.took_ns > took_ns);
@@ -263,6 +275,16 @@ mod tests {
             turns.input(arrived_ms * MS, Work::Other);
             assert_eq!(turns.busy_since_ns(arrived_ms * MS), busy_since_ms * MS);
         }
+    }
+
+    #[test]
+    fn a_long_end_counts_until_its_own_mail_arrives() {
+        let mut turns = Turns::default();
+        run(&mut turns, 0, 1, Work::Disk);
+        turns.input(5 * MS, Work::Compaction);
+        turns.note_long_end(MS, 9 * MS);
+        let longest = turns.take_report(9 * MS).expect("it was long").longest;
+        assert_eq!((longest.took_ns, longest.work), (4 * MS, Work::Output));
     }
 
     #[test]
