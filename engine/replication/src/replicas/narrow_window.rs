@@ -14,7 +14,8 @@ const IDLE_TIME_VALID_MS: u64 = 5000;
 #[derive(Debug)]
 pub(super) struct NarrowWindow {
     bytes: usize,
-    bytes_max: usize,
+    /// The full window of the link.
+    pub bytes_max: usize,
     /// How long a receipt takes on the idle link.
     idle_ns: u64,
     idle_valid_until_ns: u64,

@@ -34,11 +34,17 @@ struct Window {
 }
 
 impl Window {
-    fn has_room(&self, bytes_max: usize) -> bool {
-        self.backlog.bytes
-            < self
-                .narrow_until_ns
-                .map_or(bytes_max, |_| self.narrow.bytes())
+    fn has_room(&self) -> bool {
+        match self.narrow_until_ns {
+            Some(_) => self.backlog.bytes < self.narrow.bytes(),
+            None => self.backlog.bytes < self.narrow.bytes_max,
+        }
+    }
+
+    fn note_append(&mut self, now: Now, bytes: usize) {
+        if bytes <= URGENT_BYTES_MAX {
+            self.narrow_until_ns = Some(now.plus_ms(NARROW_MS));
+        }
     }
 }
 
@@ -64,11 +70,10 @@ impl Windows {
 
     /// The links report what they have not delivered.
     pub fn set_backlog(&mut self, node: NodeId, backlog: Backlog) {
-        let bytes_max = self.bytes_max;
         match self.of(node) {
             Some(window) => {
                 window.backlog = backlog;
-                if window.has_room(bytes_max) {
+                if window.has_room() {
                     window.skipped_bytes = 0;
                 }
             }
@@ -121,32 +126,30 @@ impl Windows {
 
     /// Whether a log with so many bytes that are not committed may send them at once.
     fn allow_small(&mut self, now: Now, node: NodeId, bytes: usize) -> bool {
-        self.note_append(now, node, bytes);
-        let bytes_max = self.bytes_max;
-        let window = self.of(node).filter(|_| bytes <= SKIPPING_LOG_BYTES_MAX);
-        window.is_some_and(|it| it.has_room(bytes_max) || it.skipped_bytes < SKIPPED_BYTES_MAX)
+        self.of(node).is_some_and(|window| {
+            window.note_append(now, bytes);
+            bytes <= SKIPPING_LOG_BYTES_MAX
+                && (window.has_room() || window.skipped_bytes < SKIPPED_BYTES_MAX)
+        })
     }
 
     /// An append goes to a node, or comes from it: acknowledgements queue behind bulk too.
     pub fn note_append(&mut self, now: Now, node: NodeId, bytes: usize) {
-        if bytes <= URGENT_BYTES_MAX
-            && let Some(window) = self.of(node)
-        {
-            window.narrow_until_ns = Some(now.plus_ms(NARROW_MS));
+        if let Some(window) = self.of(node) {
+            window.note_append(now, bytes);
         }
     }
 
     /// Whether a node may have a piece that it has asked for. Such a piece has no place in the line, so it
     /// would never find room in a narrow window.
     pub fn allow_requested(&mut self, node: NodeId) -> bool {
-        let bytes_max = self.bytes_max;
-        self.of(node).is_none_or(|it| it.backlog.bytes < bytes_max)
+        self.of(node)
+            .is_none_or(|it| it.backlog.bytes < it.narrow.bytes_max)
     }
 
     /// Whether a follower may have another piece. If not, [`Windows::next`] returns the log when it may.
     pub fn allow(&mut self, (log, node): (LogId, NodeId)) -> bool {
-        let bytes_max = self.bytes_max;
-        let Some(window) = self.of(node).filter(|it| !it.has_room(bytes_max)) else {
+        let Some(window) = self.of(node).filter(|it| !it.has_room()) else {
             return true;
         };
         if window.in_line.insert(log) {
@@ -156,9 +159,8 @@ impl Windows {
     }
 
     pub fn sent(&mut self, node: NodeId, bytes: usize) {
-        let bytes_max = self.bytes_max;
         if let Some(window) = self.of(node) {
-            if !window.has_room(bytes_max) {
+            if !window.has_room() {
                 window.skipped_bytes += bytes;
             }
             window.backlog.bytes += bytes;
@@ -167,10 +169,7 @@ impl Windows {
 
     /// The first log in a line whose window has room.
     pub fn next(&mut self) -> Option<LogId> {
-        let mut with_room = self
-            .nodes
-            .iter_mut()
-            .filter(|it| it.has_room(self.bytes_max));
+        let mut with_room = self.nodes.iter_mut().filter(|it| it.has_room());
         with_room.find_map(|it| it.in_line.take(&it.line.pop_front()?))
     }
 }
