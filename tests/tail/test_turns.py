@@ -1,52 +1,26 @@
 """The most CPU time that a shard uses between two entries into its ring."""
 
 import contextlib
-import ctypes
-import mmap
-import os
-from pathlib import Path
+from functools import partial
 
 import pytest
 
-from kit import commands, kafka, machine, operations
+from kit import commands, operations
 from kit.checks import running
-from suite import needs
 from tail import many_topics
+from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, turn_meter
 
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.needs(needs.CC, needs.RING)]
-
-TURN_MS_MAX, ATTEMPTS = 2, 5
+pytestmark = MARKS
 
 
 @pytest.fixture
-def node(args, directory):
+def node(args):
     """A broker, and a function that returns the longest turn of an action in milliseconds."""
-    if "not optimised" in commands.output(args.binary, "--version"):
-        pytest.skip("it needs an optimised build")
-    library, source = directory / "turn.so", Path(__file__).with_name("longest_turn.c")
-    machine.run("cc", "-O2", "-shared", "-fPIC", source, "-o", library)
-
-    shared = os.memfd_create("turn")
-    os.ftruncate(shared, 8)
-    longest_ns = ctypes.c_int64.from_buffer(mmap.mmap(shared, 8))
-    environment = {"LD_PRELOAD": str(library), "LONGEST_TURN": f"/proc/{os.getpid()}/fd/{shared}"}
-
-    def longest_ms(action):
-        """Interrupts and other guests only add time, so the best attempt counts."""
-        found = []
-        for attempt in range(ATTEMPTS):
-            longest_ns.value = 0
-            action(attempt)
-            # The action's last turn has ended when the shard has served another connection.
-            with broker.connect() as connection:
-                kafka.api_versions(connection)
-            found.append(longest_ns.value / 1e6)
-        print(f"the longest turns took {found} ms")
-        return min(found)
-
-    with running(args, cores=1, environment=environment) as broker:
-        yield broker, longest_ms
-    os.close(shared)
+    with (
+        turn_meter(args.binary) as meter,
+        running(args, cores=1, environment=meter.environment) as broker,
+    ):
+        yield broker, partial(meter.longest_ms, broker)
 
 
 @pytest.mark.parametrize(
