@@ -3,12 +3,16 @@
 //! Every node applies the same records in the same order, so all of them come to the same state. Whether a
 //! record has an effect depends on nothing else.
 
+mod partition_map;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{CoreId, DiskId, Epoch, NodeId};
+use highwater_base::{CoreId, DiskId, Epoch, NodeId, TopicId};
 use highwater_consensus::{Assignment, Incarnation, Partition, Quorum};
 
+use self::partition_map::PartitionMap;
 use crate::record::{Record, Registration};
 use crate::slots::{SlotKinds, core_of_slot, is_modulo};
 use crate::spreading::CoreLoads;
@@ -51,7 +55,7 @@ pub struct Cluster {
     controller: Option<(NodeId, Epoch)>,
     nodes: BTreeMap<NodeId, Node>,
     removed_disks: BTreeMap<NodeId, Vec<DiskId>>,
-    partitions: BTreeMap<Partition, Placement>,
+    partitions: PartitionMap<Placement>,
     /// How many partitions that others could lead as well each node leads.
     led: BTreeMap<NodeId, usize>,
     /// The last version that was finalized.
@@ -199,7 +203,7 @@ impl Cluster {
     }
 
     fn change(&mut self, partition: Partition, change: impl FnOnce(&mut Assignment)) {
-        let Some(placement) = self.partitions.get_mut(&partition) else {
+        let Some(placement) = self.partitions.get_mut(partition) else {
             return;
         };
         let former = replaceable_leader(&placement.assignment);
@@ -214,13 +218,21 @@ impl Cluster {
         self.count_leader(former, later);
     }
 
-    /// `min.insync.replicas` and `unclean.leader.election.enable` of a partition are these from now on. Its
-    /// leader sees to it that the quorum becomes so.
-    pub fn configure(&mut self, partition: Partition, min_insync: usize, allows_unclean: bool) {
-        self.change(partition, |assignment| {
-            assignment.target.min_insync = min_insync.max(1);
-            assignment.target.allows_unclean = allows_unclean;
-        });
+    /// Sets `min.insync.replicas` and `unclean.leader.election.enable` of partitions of a topic. Their
+    /// leaders then change the quorums.
+    pub fn configure(
+        &mut self,
+        topic: TopicId,
+        partitions: Range<u32>,
+        min_insync: usize,
+        allows_unclean: bool,
+    ) {
+        for (index, Placement { assignment, .. }) in self.partitions.of_topic_mut(topic) {
+            if partitions.contains(&(index.0 as u32)) {
+                assignment.target.min_insync = min_insync.max(1);
+                assignment.target.allows_unclean = allows_unclean;
+            }
+        }
     }
 
     /// A partition that a snapshot has created is in this state.
@@ -259,7 +271,7 @@ impl Cluster {
     pub fn automatic_moves(&self) -> impl ExactSizeIterator<Item = (Partition, &Assignment)> {
         self.automatic
             .iter()
-            .map(|it| (*it, &self.partitions[it].assignment))
+            .map(|it| (*it, self.partition(*it).expect("a moving partition exists")))
     }
 
     /// The number of partitions that lack the replica of a replaced node.
@@ -312,14 +324,13 @@ impl Cluster {
             core_slot,
             assignment,
         };
-        let former = self.partitions.insert(partition, placement);
-        assert!(former.is_none(), "{partition:?} is created once");
+        self.partitions.insert(partition, placement);
     }
 
-    /// A partition was deleted.
-    pub fn remove(&mut self, partition: Partition) {
-        self.automatic.remove(&partition);
-        if let Some(removed) = self.partitions.remove(&partition) {
+    /// A topic was deleted.
+    pub fn remove_topic(&mut self, topic: TopicId) {
+        for (index, removed) in self.partitions.remove_topic(topic) {
+            self.automatic.remove(&(topic, index));
             self.modulo_slots -= usize::from(is_modulo(removed.core_slot));
             self.refills_left -= usize::from(!removed.assignment.target.restores.is_empty());
             self.count_leader(replaceable_leader(&removed.assignment), None);
@@ -338,8 +349,7 @@ impl Cluster {
     /// Whether a node has any replica.
     #[must_use]
     pub fn has_replicas(&self, node: NodeId) -> bool {
-        let mut partitions = self.partitions.values();
-        partitions.any(|placement| placement.assignment.has_replica(node))
+        self.partitions().any(|(_, it)| it.has_replica(node))
     }
 
     /// Whether a node leads any partition that others could lead as well.
@@ -380,14 +390,14 @@ impl Cluster {
     /// Who has a partition, and who leads it.
     #[must_use]
     pub fn partition(&self, partition: Partition) -> Option<&Assignment> {
-        let placement = self.partitions.get(&partition);
+        let placement = self.partitions.get(partition);
         placement.map(|placement| &placement.assignment)
     }
 
     /// The slot that selects a partition's core on each node: see [`core_of_slot`].
     #[must_use]
     pub fn core_slot(&self, partition: Partition) -> Option<u32> {
-        Some(self.partitions.get(&partition)?.core_slot)
+        Some(self.partitions.get(partition)?.core_slot)
     }
 
     /// The core that a partition belongs to on a node, if both are known.
@@ -407,9 +417,10 @@ impl Cluster {
             .map(|(id, node)| (*id, node.registration.cores));
         let partitions = self
             .partitions
-            .values()
-            .map(|it| (it.core_slot, &it.assignment.target.nodes[..]));
-        (self.version() >= version::CORE_RANGES).then(|| CoreLoads::new(cores, partitions))
+            .iter()
+            .map(|(_, it)| (it.core_slot, &it.assignment.target.nodes[..]));
+        (self.version() >= version::CORE_RANGES)
+            .then(|| CoreLoads::new(cores, self.partitions.count(), partitions))
     }
 
     /// The kinds of core slots that the links between nodes have to serve.
@@ -431,14 +442,14 @@ impl Cluster {
         first: Partition,
     ) -> impl Iterator<Item = (Partition, &Assignment)> {
         self.partitions
-            .range(first..)
-            .map(|(partition, it)| (*partition, &it.assignment))
+            .iter_from(first)
+            .map(|(partition, it)| (partition, &it.assignment))
     }
 
     /// All partitions.
     pub fn partitions(&self) -> impl Iterator<Item = (Partition, &Assignment)> {
         self.partitions
             .iter()
-            .map(|(partition, placement)| (*partition, &placement.assignment))
+            .map(|(partition, placement)| (partition, &placement.assignment))
     }
 }

@@ -38,15 +38,17 @@ pub struct CoreLoads {
 }
 
 impl CoreLoads {
-    /// Takes the number of cores of each node, and the slot and the nodes of each partition, leader first.
+    /// Takes the number of cores of each node, and the slot and the nodes, leader first, of each of
+    /// `count` partitions.
     pub fn new<'a>(
         cores: impl Iterator<Item = (NodeId, u16)>,
-        partitions: impl ExactSizeIterator<Item = (u32, &'a [NodeId])>,
+        count: usize,
+        partitions: impl Iterator<Item = (u32, &'a [NodeId])>,
     ) -> CoreLoads {
         let idle = cores.map(|(node, cores)| (node, vec![Load::default(); cores.max(1).into()]));
         let mut loads = CoreLoads {
             nodes: idle.collect(),
-            partitions: partitions.len(),
+            partitions: count,
         };
         if loads.partitions < COUNTED_PARTITIONS_MAX {
             partitions.for_each(|(slot, replicas)| loads.count(slot, replicas));
@@ -151,7 +153,7 @@ mod tests {
     fn topics(cores: &[u16], first: u32, count: u32, size: u32) -> Vec<Placed> {
         let cores = BTreeMap::from_iter((0..).map(NodeId).zip(cores.iter().copied()));
         let nodes = Vec::from_iter(cores.keys().map(|node| (*node, None)));
-        let mut loads = CoreLoads::new(cores.into_iter(), std::iter::empty());
+        let mut loads = CoreLoads::new(cores.into_iter(), 0, std::iter::empty());
         let topic = |number| {
             let first = first + number * size;
             let mut placed =
@@ -246,7 +248,12 @@ mod tests {
             core_slot: 4,
             ..deleted
         }];
-        CoreLoads::new((0..3).map(|node| (NodeId(node), 12)), existing).spread(&mut new);
+        CoreLoads::new(
+            (0..3).map(|node| (NodeId(node), 12)),
+            existing.len(),
+            existing,
+        )
+        .spread(&mut new);
         placed.extend(new);
         assert_eq!(per_core(&placed, 0, 12, 3), [1; 12]);
     }

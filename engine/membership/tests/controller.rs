@@ -614,7 +614,7 @@ fn one_of_three_leads_only_where_an_operator_accepts_the_loss() {
     nodes.pass_seconds(1, &[2]);
     assert_eq!(nodes.recover(0), Recovery::NotFinalized);
     nodes.finalize();
-    nodes.cluster.configure(partition(1), 2, true);
+    nodes.cluster.configure(partition(1).0, 1..2, 2, true);
     nodes.pass_seconds(8, &[2]);
     assert_eq!(nodes.led(), [10, 10, 10], "they may be back soon");
     nodes.pass_seconds(20, &[2]);

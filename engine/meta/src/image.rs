@@ -355,10 +355,11 @@ impl Image {
             self.by_unified.remove(&(name.into(), topic.id));
         }
         self.partitions -= topic.partitions as usize;
-        for partition in 0..topic.partitions {
-            self.cluster.remove(topic.partition(partition));
-            self.first_kept.remove(&topic.partition(partition));
-        }
+        self.cluster.remove_topic(topic.id);
+        let partitions = topic.partition(0)..(topic.id, PartitionIndex(i32::MAX));
+        self.first_kept
+            .extract_if(partitions, |_, _| true)
+            .for_each(drop);
         if self.deleted.len() < DELETED_NAMES_MAX {
             self.deleted.insert(Arc::clone(&topic.name));
         }
@@ -413,6 +414,7 @@ impl Image {
         topic: &str,
         overrides: &[(String, String)],
     ) -> TopicConfig {
+        // `has_own_rules` lists the cases that depend on more than the overrides.
         let mut config = self.defaults.clone();
         if is_internal(topic) {
             config.set_offsets_topic();
@@ -432,6 +434,18 @@ impl Image {
             config.begin_import(Some(&link.mirror));
         }
         config
+    }
+
+    /// Whether a topic's configuration may differ from that of others with the same overrides.
+    fn has_own_rules(&self, topic: &Topic) -> bool {
+        is_internal(&topic.name)
+            || self.tiers.attached.contains_key(&topic.id)
+            || self
+                .tiers
+                .restored
+                .get(&topic.id)
+                .is_some_and(|it| it.imports)
+            || self.mirrors.active(&topic.name).is_some()
     }
 
     /// Whether a topic was here and its deletion was read. One that is only not known may have been
@@ -471,9 +485,7 @@ impl Image {
     /// only in an image to which a deletion was not applied.
     #[must_use]
     pub fn topics_by_id(&self) -> Vec<&Topic> {
-        let mut topics: Vec<&Topic> = self.topics.values().collect();
-        topics.sort_unstable_by_key(|topic| topic.id);
-        topics
+        self.topics.values().collect()
     }
 
     /// Topics in name order from `name` on, for paged listings.

@@ -124,8 +124,8 @@ pub struct TopicConfig {
     pub mirror: Option<Box<str>>,
     /// The topic serves the records of a bucket, and accepts none.
     pub is_attached: bool,
-    /// The texts are shared, because a changed default copies them for every topic in one turn.
-    values: BTreeMap<&'static str, Arc<str>>,
+    /// Shared with the defaults until the first override.
+    values: Arc<BTreeMap<&'static str, Arc<str>>>,
 }
 
 impl Default for TopicConfig {
@@ -150,7 +150,7 @@ impl Default for TopicConfig {
             imports: false,
             mirror: None,
             is_attached: false,
-            values: BTreeMap::new(),
+            values: Arc::default(),
         };
         KEYS.iter().for_each(|key| (key.set_fields)(&mut config));
         config
@@ -207,7 +207,7 @@ impl TopicConfig {
     }
 
     fn put(&mut self, key: &ConfigKey, value: &str) {
-        self.values.insert(key.name, value.into());
+        Arc::make_mut(&mut self.values).insert(key.name, value.into());
         (key.set_fields)(self);
     }
 
@@ -478,7 +478,7 @@ mod tests {
             assert_eq!(config.value(find(name).expect("known")), value);
         }
         assert_eq!(KEYS.len(), KAFKA_DEFAULTS.len());
-        config.values.clear();
+        config.values = Arc::default();
         assert_eq!(config, TopicConfig::default());
     }
 

@@ -3,9 +3,9 @@
 
 use highwater_base::{Epoch, NodeId, PartitionIndex, TopicId};
 use highwater_consensus::{Partition, Quorum};
-use highwater_membership::{Change, Record};
+use highwater_membership::{Change, Cluster, Record};
 
-use super::{Effect, Image};
+use super::{Effect, Image, Topic};
 use crate::record::{MetadataRecord, PlacedPartition, Voters, quorum_of};
 
 impl Image {
@@ -63,7 +63,7 @@ impl Image {
         let voters: Vec<NodeId> = placed.nodes.iter().copied().map(NodeId).collect();
         if let Some(preferred) = voters.first() {
             let leader = self.cluster.incarnation(*preferred);
-            let quorum = Quorum::new(voters.clone(), min_insync.min(voters.len()));
+            let quorum = Quorum::new(voters, min_insync.min(placed.nodes.len()));
             let placement = (placed.core_slot, quorum);
             self.cluster.create(partition, placement, leader);
         }
@@ -112,20 +112,25 @@ impl Image {
     }
 
     pub(super) fn configure_all_quorums(&mut self) {
-        let topics: Vec<TopicId> = self.topics.keys().copied().collect();
-        topics.into_iter().for_each(|id| self.configure_quorums(id));
+        for topic in self.topics.values() {
+            configure_quorums(&mut self.cluster, topic);
+        }
     }
 
     /// The quorums of a topic's partitions become those that its configuration asks for.
     pub(super) fn configure_quorums(&mut self, id: TopicId) {
         if let Some(topic) = self.topics.get(&id) {
-            let (min_insync, allows_unclean) =
-                (topic.config.min_insync(), topic.config.allows_unclean());
-            for partition in 0..topic.partitions {
-                let partition = topic.partition(partition);
-                self.cluster
-                    .configure(partition, min_insync, allows_unclean);
-            }
+            configure_quorums(&mut self.cluster, topic);
         }
     }
+}
+
+fn configure_quorums(cluster: &mut Cluster, topic: &Topic) {
+    let config = &topic.config;
+    cluster.configure(
+        topic.id,
+        0..topic.partitions,
+        config.min_insync(),
+        config.allows_unclean(),
+    );
 }

@@ -3,6 +3,7 @@
 
 use highwater_security::authorizer::Mode;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Image, Topic};
@@ -34,13 +35,18 @@ impl Image {
             .dynamic
             .topic_defaults(&self.file_defaults, self.node_id);
         self.shared.apply_to(&mut self.defaults);
-        let configs: Vec<TopicConfig> = self
-            .topics
-            .values()
-            .map(|topic| self.parse_config(topic.id, &topic.name, &topic.overrides))
-            .collect();
+
+        // Most topics have the same overrides as others, and then share one configuration.
+        let mut by_overrides = BTreeMap::new();
+        let configs = Vec::from_iter(self.topics.values().map(|topic| {
+            let parse = || Arc::new(self.config_with(topic, &topic.overrides));
+            match self.has_own_rules(topic) {
+                true => parse(),
+                false => Arc::clone(by_overrides.entry(&topic.overrides).or_insert_with(parse)),
+            }
+        }));
         for (topic, config) in self.topics.values_mut().zip(configs) {
-            topic.config = Arc::new(config);
+            topic.config = config;
         }
         self.configure_all_quorums();
     }

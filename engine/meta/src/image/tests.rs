@@ -127,3 +127,17 @@ fn topics_of_a_node_that_was_alone_are_led_by_it_when_it_begins_a_cluster() {
     }
     assert_eq!(image.cluster.partitions().count(), 3);
 }
+
+#[test]
+fn equal_overrides_share_a_configuration_except_with_an_internal_topic() {
+    let mut image = Image::new(1, TopicConfig::default());
+    let names = ["a", OFFSETS_TOPIC, "b"];
+    for (id, name) in (1..).zip(names) {
+        image.apply(&topic(id, name, 1, 0));
+    }
+    image.apply_defaults();
+
+    let [a, offsets, b] = names.map(|it| &image.topic_by_name(it).unwrap().config);
+    assert!(Arc::ptr_eq(a, b));
+    assert_eq!((a.retention_ms, offsets.retention_ms), (5, -1));
+}
