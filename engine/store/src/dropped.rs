@@ -14,6 +14,7 @@
 //! otherwise a new log in its place would lack what the former one had.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use highwater_base::Now;
 use highwater_base::disk::{DiskError, DiskOperation, DiskRequest};
@@ -51,7 +52,6 @@ struct Move {
 /// A dropped partition whose last disk operations are still under way.
 #[derive(Debug)]
 struct Dropping {
-    log: LogId,
     operations: u32,
     directory: String,
     /// Where the directory goes after that; `None` when it is removed.
@@ -63,7 +63,7 @@ struct Dropping {
 pub(crate) struct Dropped {
     /// Logs that have yet to leave the journal, and where their directories go then.
     leaving: Vec<(LogId, Option<String>)>,
-    dropping: Vec<Dropping>,
+    dropping: BTreeMap<LogId, Dropping>,
     /// Ids of dropped logs that queues or disk operations may still name.
     pub retired: Vec<LogId>,
     /// Moves and notes that are not done, by the number in their token.
@@ -107,7 +107,7 @@ impl Store {
     /// created in its place.
     #[must_use]
     pub fn is_clearing(&self, directory: &str) -> bool {
-        let dropping = self.dropped.dropping.iter();
+        let dropping = self.dropped.dropping.values();
         let mut directories = dropping.map(|dropping| &dropping.directory);
         let mut leaving = self.dropped.leaving.iter();
         directories.any(|it| it == directory)
@@ -257,7 +257,6 @@ impl Store {
             self.awaited_marks.push(log, AwaitedMark::Dropped);
         }
         let dropping = Dropping {
-            log,
             operations: state.operations + u32::from(may_return),
             directory: state.directory(),
             aside,
@@ -265,7 +264,7 @@ impl Store {
         if dropping.operations == 0 {
             self.clear_away(dropping);
         } else {
-            self.dropped.dropping.push(dropping);
+            self.dropped.dropping.insert(log, dropping);
         }
         self.dropped.retired.push(log);
     }
@@ -273,7 +272,8 @@ impl Store {
     /// Takes ids of dropped logs out of every queue and makes them free, when there are many.
     /// Between two turns, because the host may still be told of what they did in this one.
     pub(crate) fn free_dropped_ids(&mut self) {
-        let retired = self.dropped.retired.len();
+        // Ids that disk operations still name would cause the same pass in every turn.
+        let retired = self.dropped.retired.len() - self.dropped.dropping.len();
         if retired == 0 || retired * RETIRED_SHARES < self.logs.id_count() {
             return;
         }
@@ -290,12 +290,9 @@ impl Store {
         self.group_commit.retain_waiting(is_live);
         self.lookups.locates.retain_waiting(is_live);
         self.lookups.checks.retain_waiting(is_live);
-        let dropping = self.dropped.dropping.iter();
-        let mut busy: Vec<LogId> = dropping.map(|entry| entry.log).collect();
-        busy.sort();
         let logs = &mut self.logs;
         self.dropped.retired.retain(|log| {
-            let is_busy = busy.binary_search(log).is_ok();
+            let is_busy = self.dropped.dropping.contains_key(log);
             if !is_busy {
                 logs.free_id(*log);
             }
@@ -316,7 +313,7 @@ impl Store {
         if let Some(state) = self.logs.live(log) {
             return state.directory();
         }
-        let dropping = self.dropped.dropping.iter().find(|entry| entry.log == log);
+        let dropping = self.dropped.dropping.get(&log);
         dropping.map_or("a file".to_owned(), |entry| entry.directory.clone())
     }
 
@@ -327,14 +324,13 @@ impl Store {
             state.operations -= 1;
             return true;
         }
-        let dropping = &mut self.dropped.dropping;
-        let Some(at) = dropping.iter().position(|entry| entry.log == log) else {
+        let Entry::Occupied(mut dropping) = self.dropped.dropping.entry(log) else {
             // It was for a file of no log.
             return false;
         };
-        dropping[at].operations -= 1;
-        if dropping[at].operations == 0 {
-            let gone = dropping.swap_remove(at);
+        dropping.get_mut().operations -= 1;
+        if dropping.get().operations == 0 {
+            let gone = dropping.remove();
             self.clear_away(gone);
         }
         false

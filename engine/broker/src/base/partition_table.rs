@@ -13,7 +13,7 @@ use highwater_meta::{Image, Topic};
 use highwater_store::LogId;
 
 /// One topic as the data path needs it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct TopicEntry {
     pub id: TopicId,
     pub name: Arc<str>,
@@ -132,10 +132,9 @@ impl PartitionTable {
         topic: &Topic,
         changed: impl Iterator<Item = (u32, Place)>,
     ) {
-        let mut places = self
-            .by_id
-            .get(&topic.id)
-            .map_or_else(Vec::new, |old| old.places.clone());
+        // The places are copied only while a request still holds the old entry.
+        let old = self.remove(topic.id);
+        let mut places = old.map_or_else(Vec::new, |old| Arc::unwrap_or_clone(old).places);
         let new = places.len() as u32..topic.partitions;
         places.extend(
             new.map(|partition| match image.core_slot(topic, partition) {
