@@ -25,9 +25,6 @@ use crate::timing::Timing;
 /// Kafka's leader epochs are signed.
 const EPOCH_MAX: u32 = i32::MAX as u32;
 
-/// Leaders that change at once because others are preferred.
-const REBALANCED_MAX: usize = 1_000;
-
 /// What is to happen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
@@ -509,23 +506,19 @@ impl Controller {
         self.search(now_ns, cluster, partition, Epoch(0));
     }
 
-    /// Where another replica leads than the preferred one, that one is to, if it can.
-    fn rebalance(&self, now_ns: u64, cluster: &Cluster, out: &mut Vec<Output>) {
-        let is_to_change = |partition: &Partition, assignment: &Assignment| {
-            let preferred = assignment.target.nodes.first().copied();
-            let leader = assignment.leader.map(|leader| leader.node);
-            let can_lead = |node| self.leases.may_lead(node, now_ns);
-            leader != preferred
-                && assignment.quorum.voters().first().copied() == preferred
-                && preferred.is_some_and(can_lead)
-                && self.has_leader(now_ns, cluster, assignment)
-                && !self.elections.contains_key(partition)
-        };
-        let partitions = cluster.partitions();
-        let to_change = partitions.filter(|(partition, it)| is_to_change(partition, it));
-        out.extend(to_change.take(REBALANCED_MAX).map(|(partition, it)| {
-            let epoch = it.epoch;
-            Output::Write(Record::TransferLeadership { partition, epoch })
-        }));
+    /// Whether another replica leads than the preferred one, which could.
+    fn wants_preferred(
+        &self,
+        now_ns: u64,
+        cluster: &Cluster,
+        partition: Partition,
+        assignment: &Assignment,
+    ) -> bool {
+        let preferred = assignment.target.nodes.first().copied();
+        assignment.leader.map(|leader| leader.node) != preferred
+            && assignment.quorum.voters().first().copied() == preferred
+            && preferred.is_some_and(|node| self.leases.may_lead(node, now_ns))
+            && self.has_leader(now_ns, cluster, assignment)
+            && !self.elections.contains_key(&partition)
     }
 }

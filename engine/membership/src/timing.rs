@@ -13,7 +13,7 @@ pub struct Timing {
     pub retry_ns_max: u64,
     /// Preferred replicas get to lead again this often, where others do.
     pub rebalance_ns: u64,
-    /// The controller checks at most so many partitions in one turn.
+    /// The controller checks at most so many partitions in one turn, and fewer if they need leaders.
     pub partitions_per_turn: usize,
 }
 
@@ -28,7 +28,7 @@ impl Timing {
             retry_ns_max: (lease_ns / 3).max(1_000_000_000),
             // As Kafka's leader.imbalance.check.interval.seconds.
             rebalance_ns: 300_000_000_000,
-            partitions_per_turn: 4096,
+            partitions_per_turn: 2048,
         }
     }
 }

@@ -464,6 +464,33 @@ fn preferred_replicas_lead_again_after_a_while() {
 }
 
 #[test]
+fn preferred_replicas_are_restored_a_slice_at_a_time() {
+    let mut nodes = Nodes::new();
+    nodes.controller.lost(NodeId(0));
+    nodes.tick();
+    nodes.answer(&[1, 2]);
+    let timing = Timing {
+        partitions_per_turn: 4,
+        ..Timing::default()
+    };
+    nodes.controller = Controller::new(nodes.now_ns, &nodes.cluster, timing);
+    nodes.now_ns += timing.rebalance_ns;
+    (0..3).for_each(|node| nodes.beat(node, true));
+
+    let transfers = Vec::from_iter((0..40).map(|_| {
+        let mut out = Vec::new();
+        nodes.now_ns += 1_000_000;
+        nodes
+            .controller
+            .tick(nodes.now_ns, &nodes.cluster, &mut out);
+        out.retain(|it| matches!(it, Output::Write(Record::TransferLeadership { .. })));
+        out.len()
+    }));
+    assert_eq!(transfers.iter().max(), Some(&1));
+    assert_eq!(transfers.iter().sum::<usize>(), 10);
+}
+
+#[test]
 fn a_start_is_written_down_once_however_often_it_is_reported() {
     let mut nodes = Nodes::new();
     let request = Report::Register(registration(1, 1, 2));

@@ -149,6 +149,8 @@ pub enum Mail {
     MayJoin,
     /// To core 0: the controller has to know this.
     Report(Box<Report>),
+    /// From this same core: the next slice of the sweep and of the replicas' timers may run.
+    Slice,
     /// It travels with a connection of another node, which is for the core that gets it.
     Connection,
 }

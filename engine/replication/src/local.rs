@@ -173,8 +173,8 @@ impl Local {
         }
         self.producer_repairs.check(step.store, log);
         self.generations.check(step.store, log);
-        self.sweep.include(at);
-        self.continue_sweep(step);
+        // Before this process has joined, the sweep of its registration starts the replica.
+        self.refresh(step, log);
     }
 
     pub fn close(&mut self, log: LogId) {

@@ -30,7 +30,7 @@ use reset::{ExportBudget, Reset};
 use windows::Windows;
 
 /// Replicas whose timers fire in one turn; the others wait for the next one.
-const WAKES_PER_TURN: usize = 2048;
+const WAKES_PER_TURN: usize = 256;
 
 #[derive(Debug)]
 struct Entry {
@@ -474,6 +474,11 @@ impl Replicas {
                 false => self.plan_wake(store, log),
             }
         }
+    }
+
+    /// Whether [`Replicas::tick`] has left timers that are due.
+    pub(crate) fn has_due_wakes(&self, now: Now) -> bool {
+        self.wakes.peek().is_some_and(|it| now.reached(it.0.0))
     }
 
     /// When [`Replicas::tick`] may have something to do.

@@ -48,7 +48,7 @@ impl Default for Tuning {
         Tuning {
             node_timeout_ns: highwater_membership::Timing::default().lease_ns,
             window_bytes: 4 << 20,
-            logs_per_turn: 1024,
+            logs_per_turn: 128,
         }
     }
 }
@@ -65,6 +65,8 @@ pub struct Replicator {
     pub(crate) in_sync: InSync,
     /// What the links have to say; empty between calls.
     pub(crate) heard: Vec<Event>,
+    /// A [`Mail::Slice`] is under way.
+    awaits_slice: bool,
 }
 
 impl Replicator {
@@ -81,6 +83,7 @@ impl Replicator {
             local: Local::new(start.identity, start.metadata, start.control, start.tuning),
             isolation: Isolation::default(),
             heard: Vec::new(),
+            awaits_slice: false,
         }
     }
 
@@ -311,6 +314,11 @@ impl Replicator {
             Mail::Down(nodes) => step.effects.push_back(Effect::Down(nodes)),
             Mail::CoreHealth(core, condition) => self.health.note(core, condition),
             Mail::Report(report) => self.local.report(step, *report),
+            Mail::Slice => {
+                self.awaits_slice = false;
+                self.local.sweep.renew_budget();
+                self.tick_replicas(step);
+            }
             Mail::Connection => unreachable!("it comes with a connection"),
         }
         self.flush(step);
@@ -383,10 +391,9 @@ impl Replicator {
             self.plan_links(step);
         }
         self.check_health(step);
-        self.update_windows();
+        self.tick_replicas(step);
         let (now, out) = (step.now, &mut self.local.out);
         self.links.tick(now, step.out);
-        self.local.replicas.tick(now, step.store, out);
         if let Some(control) = &mut self.local.control {
             control.tick(now, step.store, step.cluster, self.health.is_healthy(), out);
         }
@@ -399,6 +406,29 @@ impl Replicator {
             .for_each(|it| it.gossip.tick(now.monotonic_ns));
         self.gossip(step);
         self.flush(step);
+    }
+
+    fn tick_replicas<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        self.update_windows();
+        self.local
+            .replicas
+            .tick(step.now, step.store, &mut self.local.out);
+        if self.local.replicas.has_due_wakes(step.now) {
+            self.request_slice(step);
+        }
+    }
+
+    fn request_slice<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        if !std::mem::replace(&mut self.awaits_slice, true) {
+            step.out
+                .continue_later(self.local.me.core, Mail::Slice.into());
+        }
+    }
+
+    /// See [`Tuning::logs_per_turn`].
+    #[must_use]
+    pub fn logs_per_turn(&self) -> usize {
+        self.tuning.logs_per_turn
     }
 
     /// What this core has repaired since the process began.
@@ -435,7 +465,11 @@ impl Replicator {
         }
         self.links.require_version(step.cluster.version());
         self.local.continue_sweep(step);
-        self.local.sweep.end_turn();
+        // Several turns may end between two looks at the inputs, so only a slice continues a sweep.
+        match self.local.sweep.deadline_ns() {
+            Some(_) => self.request_slice(step),
+            None => self.local.sweep.renew_budget(),
+        }
         if self.local.generations.has_work() {
             self.exchange_generations(step);
         }

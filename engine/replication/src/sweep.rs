@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use highwater_base::{NodeId, Now};
 use highwater_links::Peer;
 
-/// The pause between two slices.
+/// How far ahead the deadline of an incomplete sweep lies.
 const SLICE_NS: u64 = 100_000;
 
 /// See the module.
@@ -24,7 +24,7 @@ pub(crate) struct Sweep {
     /// The same of the controller, which needs the replicas' reports again.
     pub controller: u64,
     logs_per_turn: usize,
-    /// Logs that may still be refreshed in this turn.
+    /// Logs that may still be refreshed in this slice.
     budget: usize,
     /// The number of the next log, and when it is due.
     next: Option<(usize, u64)>,
@@ -49,14 +49,9 @@ impl Sweep {
 
     /// Something has changed for all logs. Returns the new generation.
     pub fn begin(&mut self) -> u64 {
-        self.include(0);
+        self.next = Some((0, 0));
         self.generation += 1;
         self.generation
-    }
-
-    /// The sweep has to come to this log.
-    pub fn include(&mut self, log: usize) {
-        self.next = Some((self.next.map_or(log, |it| it.0.min(log)), 0));
     }
 
     pub fn link_changed(&mut self, peer: Peer) {
@@ -81,7 +76,7 @@ impl Sweep {
         is_allowed.then_some(log)
     }
 
-    pub fn end_turn(&mut self) {
+    pub fn renew_budget(&mut self) {
         self.budget = self.logs_per_turn;
     }
 

@@ -10,12 +10,19 @@ use highwater_consensus::Partition;
 use super::{Controller, Output};
 use crate::cluster::Cluster;
 use crate::message::Order;
+use crate::record::Record;
 
 /// A node gets this much more time for each fence that it has yet to answer. Elections that are begun anew
 /// sooner than thousands can be answered never end.
 const FENCE_NS: u64 = 150_000;
 /// The pause between two slices.
 const SLICE_NS: u64 = 100_000;
+/// Beginning a change of leader costs a slice as much as checking this many partitions.
+const ELECTION_COST: usize = 16;
+/// The elections that one slice retries.
+const RETRIES_PER_TURN: usize = 256;
+/// Leaders that change in one round because others are preferred.
+const REBALANCED_MAX: usize = 1_000;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -24,6 +31,8 @@ pub(super) struct Schedule {
     retries: BinaryHeap<Reverse<(u64, Partition)>>,
     /// While all partitions are checked: the next one, and when.
     scan: Option<(Partition, u64)>,
+    /// While preferred leaders are restored: the next partition, and the transfers so far.
+    rebalance: Option<(Partition, usize)>,
     /// When each node should have answered all its fences.
     busy_until_ns: BTreeMap<NodeId, u64>,
 }
@@ -43,12 +52,45 @@ impl Controller {
             return;
         };
         let mut partitions = cluster.partitions_from(from);
-        for (partition, assignment) in partitions.by_ref().take(self.timing.partitions_per_turn) {
-            if !self.has_leader(now_ns, cluster, assignment) {
+        let mut cost = 0;
+        while cost < self.timing.partitions_per_turn
+            && let Some((partition, assignment)) = partitions.next()
+        {
+            cost += 1;
+            if !self.has_leader(now_ns, cluster, assignment)
+                && !self.elections.contains_key(&partition)
+            {
                 self.ensure_leader(now_ns, cluster, partition);
+                cost += ELECTION_COST;
             }
         }
         self.schedule.scan = partitions.next().map(|(next, _)| (next, now_ns + SLICE_NS));
+    }
+
+    /// Gives the leadership of the next partitions back to their preferred replicas.
+    fn rebalance(&mut self, now_ns: u64, cluster: &Cluster, out: &mut Vec<Output>) {
+        let (from, mut transfers) = self.schedule.rebalance.unwrap_or_default();
+        let mut partitions = cluster.partitions_from(from);
+        let mut cost = 0;
+        while cost < self.timing.partitions_per_turn
+            && transfers < REBALANCED_MAX
+            && let Some((partition, assignment)) = partitions.next()
+        {
+            cost += 1;
+            if self.wants_preferred(now_ns, cluster, partition, assignment) {
+                let epoch = assignment.epoch;
+                out.push(Output::Write(Record::TransferLeadership {
+                    partition,
+                    epoch,
+                }));
+                transfers += 1;
+                cost += ELECTION_COST;
+            }
+        }
+
+        let next = partitions.next().filter(|_| transfers < REBALANCED_MAX);
+        self.schedule.rebalance = next.map(|(partition, _)| (partition, transfers));
+        self.rebalance_at_ns = now_ns + next.map_or(self.timing.rebalance_ns, |_| SLICE_NS);
     }
 
     /// Makes sure that an election is looked at no later than it is due.
@@ -73,7 +115,7 @@ impl Controller {
     }
 
     fn retry_elections(&mut self, now_ns: u64, cluster: &Cluster, out: &mut Vec<Output>) {
-        for _ in 0..self.timing.partitions_per_turn.max(1024) {
+        for _ in 0..RETRIES_PER_TURN {
             let due = self.schedule.retries.peek().filter(|it| now_ns >= it.0.0);
             let Some(Reverse((at_ns, partition))) = due.copied() else {
                 return;
@@ -119,7 +161,6 @@ impl Controller {
         }
         self.retry_elections(now_ns, cluster, out);
         if now_ns >= self.rebalance_at_ns {
-            self.rebalance_at_ns = now_ns + self.timing.rebalance_ns;
             self.rebalance(now_ns, cluster, out);
         }
         self.send_fences(now_ns, out);

@@ -140,7 +140,7 @@ impl ClusterStart {
                 is_complete: metadata.vouches,
                 election: highwater_consensus::Timing::of_election_timeout(election_ns),
                 controller_timing: highwater_membership::Timing {
-                    partitions_per_turn: 4 * self.logs_per_turn,
+                    partitions_per_turn: 16 * self.logs_per_turn,
                     ..highwater_membership::Timing::of_lease(tuning.node_timeout_ns)
                 },
                 seed,
