@@ -4,13 +4,12 @@
 //! the end; a reader that meets a version or variant it does not know refuses to start, because
 //! going on without it would be guessing.
 
+mod batch;
 mod of_cluster;
 
-use highwater_base::record_batch::HEADER_BYTES;
-use highwater_base::{BatchHeader, Timestamp};
-use highwater_wire::records::{Record, RecordBatchBuilder, RecordIterator};
 use rkyv::{Archive, Deserialize, Serialize};
 
+pub use batch::{BatchDecoder, BatchEncoder, decode_batch, encode_batch};
 pub(crate) use of_cluster::quorum_of;
 pub use of_cluster::{
     Election, NodeRegistration, PlacedPartition, ReplicaId, UncleanElection, Voters,
@@ -206,59 +205,11 @@ pub struct MetadataRecordError {
     pub reason: String,
 }
 
-/// Puts records into one record batch, ready for the log.
-#[must_use]
-pub fn encode_batch(records: &[MetadataRecord], timestamp: Timestamp) -> Vec<u8> {
-    let mut builder = RecordBatchBuilder::new();
-    for record in records {
-        let archive = rkyv::to_bytes::<rkyv::rancor::Error>(record)
-            .expect("serialising into memory cannot fail");
-        let mut value = Vec::with_capacity(archive.len() + 1);
-        value.push(VALUE_VERSION);
-        value.extend_from_slice(&archive);
-        builder.append(timestamp, None, Some(&value), &[]);
-    }
-    builder.finish()
-}
-
-/// Takes the records out of a batch of the metadata log.
-///
-/// # Errors
-/// Bytes that are not what `encode_batch` writes.
-pub fn decode_batch(
-    header: &BatchHeader,
-    batch: &[u8],
-) -> Result<Vec<MetadataRecord>, MetadataRecordError> {
-    let refuse = |reason: String| MetadataRecordError {
-        offset: header.base_offset,
-        reason,
-    };
-    let body = batch
-        .get(HEADER_BYTES..)
-        .ok_or_else(|| refuse("no records".to_string()))?;
-    let mut records = Vec::new();
-    for record in RecordIterator::new(header, body) {
-        let record: Record<'_> = record.map_err(|error| refuse(error.to_string()))?;
-        let (version, archive) = record
-            .value
-            .and_then(<[u8]>::split_first)
-            .ok_or_else(|| refuse("empty value".to_string()))?;
-        if *version != VALUE_VERSION {
-            return Err(refuse(format!(
-                "value version {version}, known is {VALUE_VERSION}"
-            )));
-        }
-        let mut aligned = rkyv::util::AlignedVec::<16>::with_capacity(archive.len());
-        aligned.extend_from_slice(archive);
-        let decoded = rkyv::from_bytes::<MetadataRecord, rkyv::rancor::Error>(&aligned)
-            .map_err(|error| refuse(error.to_string()))?;
-        records.push(decoded);
-    }
-    Ok(records)
-}
-
 #[cfg(test)]
 mod tests {
+    use highwater_base::BatchHeader;
+    use highwater_wire::records::RecordBatchBuilder;
+
     use super::*;
 
     #[test]

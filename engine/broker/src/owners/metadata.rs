@@ -40,6 +40,9 @@ use crate::owners::replicas::throttles::limit_replication;
 use crate::parts::context::Context;
 use crate::parts::host::{Event, MetadataEvent};
 
+/// A core with more batches to apply no longer pauses between elections.
+const UNAPPLIED_MAX: usize = 1024;
+
 /// What one record has changed in the image.
 #[derive(Debug)]
 pub(crate) struct Applied {
@@ -70,8 +73,8 @@ impl Applied {
 #[derive(Debug)]
 pub(crate) struct Metadata {
     pub changes: Changes,
-    /// `service` empties it before the next input, unless the first batch waits for its backlog. The
-    /// controller decides nothing meanwhile.
+    /// `service` empties it before the next input, unless it is paused. Beyond [`UNAPPLIED_MAX`] batches,
+    /// only the logs of a wide change still pause it.
     unapplied: VecDeque<CommittedBatch>,
     /// How many records of the first batch are applied.
     position: usize,
@@ -112,19 +115,23 @@ impl Metadata {
     /// Whether [`Metadata::apply_next`] has work.
     #[inline]
     pub fn has_unapplied(&self) -> bool {
-        if self.unapplied.is_empty() {
-            return self.node.as_ref().is_some_and(|it| it.log.has_unread());
-        }
-        !self.is_paused
+        let has_unread = self.node.as_ref().is_some_and(|it| it.log.has_unread());
+        (has_unread || !self.unapplied.is_empty()) && !self.is_paused
     }
 
     /// Requests a slice and pauses if the backlog has jobs, and resumes otherwise. True if it pauses.
     pub fn await_backlog(&mut self, cx: &mut Context<'_>) -> bool {
-        self.is_paused = !self.backlog.jobs.is_empty();
-        if self.is_paused {
-            cx.out.continue_later(cx.core.id, Message::MetadataSlice);
+        self.is_paused = false;
+        if !self.backlog.jobs.is_empty() {
+            self.pause(cx);
         }
         self.is_paused
+    }
+
+    fn pause(&mut self, cx: &mut Context<'_>) {
+        assert!(!self.is_paused, "one slice is under way at a time");
+        self.is_paused = true;
+        cx.out.continue_later(cx.core.id, Message::MetadataSlice);
     }
 
     /// Does one step: reads committed batches, applies one record to the image, or completes a batch.
@@ -132,6 +139,9 @@ impl Metadata {
         let Some(batch) = self.unapplied.front() else {
             let batches = self.node().log.read(cx);
             self.unapplied.extend(batches);
+            if self.node().log.is_decoding() {
+                self.pause(cx);
+            }
             return None;
         };
         self.backlog.begin_batch(cx.core, batch);
@@ -143,12 +153,13 @@ impl Metadata {
         let offset = batch.first + self.position as u64;
         if let Some(record) = batch.records.get(self.position) {
             self.position += 1;
-            return Some(Applied::of(
-                &mut cx.core.image,
-                offset,
-                record,
-                batch.decided_ms,
-            ));
+            let applied = Applied::of(&mut cx.core.image, offset, record, batch.decided_ms);
+            if self.backlog.count_record(cx.core, &applied.effect)
+                && self.unapplied.len() <= UNAPPLIED_MAX
+            {
+                self.pause(cx);
+            }
+            return Some(applied);
         }
 
         if !self.await_backlog(cx) {

@@ -115,7 +115,13 @@ impl Replicas {
     fn create_logs(&mut self, cx: &mut Context<'_>, topic: &Topic, partitions: Range<u32>) {
         let mut logs = Vec::new();
         for partition in partitions.clone() {
-            if cx.core.image.core_of(topic, partition, cx.core.cores) == Some(cx.core.id) {
+            // A later record of the batch, such as an election, may have opened it before its slice.
+            if cx.core.image.core_of(topic, partition, cx.core.cores) == Some(cx.core.id)
+                && !matches!(
+                    cx.core.owner_of(topic.id, partition as i32),
+                    Some(Owner::Here(_))
+                )
+            {
                 logs.push((partition, self.create_log(cx, topic, partition)));
             }
         }
@@ -195,7 +201,13 @@ impl Replicas {
         cx.core.offline.forget(topic.id);
         let quarantine = self.quarantine(cx, Reason::Deleted, topic.id, decided_ms);
         let mut has_data = false;
-        for partition in 0..topic.partitions {
+        let entry = cx.core.table.by_id(topic.id).cloned();
+        let logs = entry.iter().flat_map(|it| it.local_logs()).map(|it| it.0);
+        let offline = entry
+            .iter()
+            .flat_map(|it| it.local_offline())
+            .map(|it| it.0);
+        for partition in logs.chain(offline) {
             has_data |= remove(cx, topic, partition, quarantine);
             if cx.core.owner_of(topic.id, partition as i32) == Some(Owner::Offline) {
                 let (topic_id, partition) = topic.partition(partition);

@@ -1,28 +1,45 @@
 //! The logs that one batch of metadata has yet to open, configure or close. `replicas/sliced` does that.
 //!
-//! * The image takes a whole batch in one turn, so no request sees half a change.
+//! * The image takes a whole batch in one turn, so no request sees half a change. Only elections, each
+//!   a change of its own, and the skipped records of a snapshot may end a slice.
 //! * Logs are closed before that turn, and opened or configured after it. So every log has its topic.
 //! * A partition without a log counts as another node's: clients get NOT_LEADER_OR_FOLLOWER, and retry.
 //! * The core reports the batch as applied, and begins the next, only when the backlog is empty. So the
-//!   response to the change still means that it is in force everywhere.
+//!   response to the change still means that it is in force on all cores of the node.
+//! * Fences, leads and checkpoint requests may overtake a batch. They also do on a node that is slow to
+//!   receive it, so their senders retry. A replica promises nothing before its log is open.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use highwater_base::{Timestamp, TopicId};
-use highwater_meta::image::is_internal;
+use highwater_membership::Record;
+use highwater_meta::image::{Effect, is_internal};
 use highwater_meta::{MetadataRecord, Topic};
 
 use crate::base::message::CommittedBatch;
 use crate::base::shutdown::Stop;
 use crate::core::Core;
 
-/// The logs of one slice.
+/// The logs of one slice on a standalone node.
 const SLICE_LOGS: usize = 128;
+/// Opening a log takes as long as encoding or decoding this many records.
+const RECORDS_PER_LOG: usize = 8;
 
-/// The partitions of one slice. A standalone node spreads them evenly over its cores.
+/// In a cluster, opening or electing a replica takes twice as long as refreshing it in a sweep.
+fn slice_logs(core: &Core) -> usize {
+    let replicator = core.replicator.as_ref();
+    replicator.map_or(SLICE_LOGS, |it| it.logs_per_turn().div_ceil(2))
+}
+
+/// The partitions of one slice. They are spread evenly over the cores.
 pub(crate) fn slice_partitions(core: &Core) -> usize {
-    SLICE_LOGS * core.cores
+    slice_logs(core) * core.cores
+}
+
+/// The records that one slice encodes, decodes or skips.
+pub(super) fn slice_records(core: &Core) -> usize {
+    slice_logs(core) * RECORDS_PER_LOG
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +67,8 @@ pub(crate) struct Backlog {
     pub jobs: VecDeque<Job>,
     /// How many partitions the batch has affected so far; `None` between batches.
     affected: Option<usize>,
+    /// The records that [`Backlog::count_record`] has counted since it last ended a slice.
+    records: usize,
 }
 
 impl Backlog {
@@ -76,6 +95,33 @@ impl Backlog {
                 self.defer(core, action, topic, 0..topic.partitions);
             }
         }
+    }
+
+    /// Counts a record that the image has just taken. Returns whether a slice ends with it.
+    pub fn count_record(&mut self, core: &Core, effect: &Effect) -> bool {
+        let is_election = matches!(
+            effect,
+            Effect::Cluster(
+                Record::Elect { .. }
+                    | Record::TransferLeadership { .. }
+                    | Record::ChangeVoters { .. },
+                _
+            )
+        );
+        let limit = if is_election {
+            slice_partitions(core).min(slice_records(core))
+        } else if core.image.is_in_snapshot() {
+            slice_records(core)
+        } else {
+            return false;
+        };
+
+        self.records += 1;
+        let ends_slice = self.records >= limit && may_lag(core);
+        if ends_slice {
+            self.records = 0;
+        }
+        ends_slice
     }
 
     pub fn end_batch(&mut self) {
@@ -108,8 +154,8 @@ impl Backlog {
     }
 }
 
-/// Whether the logs may lag the image. In a cluster an election would wait behind them. The messages of
-/// replicas and of the bucket's checkpoints also rely on a core applying a batch as it arrives.
+/// Whether metadata may be applied in slices. A joining core has no clients yet. It must also apply its
+/// registration in the order of core 0's messages, and may be loading a snapshot.
 pub(crate) fn may_lag(core: &Core) -> bool {
-    core.cluster.is_none() && !core.image.tiers.is_used() && core.stop == Stop::Serving
+    !core.is_joining() && core.stop == Stop::Serving
 }

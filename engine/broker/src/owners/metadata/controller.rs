@@ -199,6 +199,7 @@ impl NodeMetadata {
             self.retry_at_ns,
             self.in_flight.and_then(|(_, at_ns)| at_ns),
             self.log.deadline_ns(),
+            self.snapshots.deadline_ns(),
             self.elections.front().map(|(at_ns, ..)| *at_ns),
             self.balancing.as_ref().map(|it| it.step_at_ns),
             self.forwarding.deadline_ns(),
@@ -251,6 +252,8 @@ impl NodeMetadata {
         }
         if cx.core.stop.is_active() && cx.core.may_append(self.log.id) {
             self.snapshots.end_turn(cx, &self.log);
+        } else {
+            self.snapshots.abort_draft();
         }
         if cx.core.image.tiers.is_used() {
             self.publish(cx);
@@ -360,6 +363,7 @@ impl NodeMetadata {
     fn resign(&mut self, cx: &mut Context<'_>) {
         (self.in_flight, self.snapshots.pending, self.balancing) = (None, None, None);
         (self.publisher.step_at_ns, self.publisher.problem) = (None, None);
+        self.snapshots.abort_draft();
         let Undecided { begun, queued } = self.controller.leave_office(OUTCOME_UNKNOWN);
         if let Some((origin, outcome)) = begun {
             self.respond(cx, origin, outcome);

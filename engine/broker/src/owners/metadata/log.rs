@@ -9,9 +9,12 @@ use std::sync::Arc;
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, CoreId, Now, Offset, TopicId};
-use highwater_meta::record::{MetadataRecord, decode_batch, encode_batch};
+use highwater_meta::record::{
+    BatchDecoder, MetadataRecord, MetadataRecordError, decode_batch, encode_batch,
+};
 use highwater_store::{AppendError, LogId, Lookup};
 
+use super::backlog::{may_lag, slice_records};
 use crate::base::message::{CommittedBatch, Message};
 use crate::base::reads::PendingRead;
 use crate::base::shutdown::Stop;
@@ -59,6 +62,14 @@ impl Unlisted {
     }
 }
 
+/// A committed batch that is decoded in slices, such as a snapshot.
+#[derive(Debug)]
+struct LongBatch {
+    header: BatchHeader,
+    bytes: Vec<u8>,
+    decoder: BatchDecoder,
+}
+
 /// See the module.
 #[derive(Debug)]
 pub struct MetadataLog {
@@ -66,6 +77,8 @@ pub struct MetadataLog {
     /// By core, the offset up to which it has applied the log.
     applied: Vec<Offset>,
     reader: Reader,
+    /// It follows the batches that were returned last.
+    long: Option<Box<LongBatch>>,
     read_in_turn: usize,
     pub(crate) unlisted: Unlisted,
 }
@@ -78,6 +91,7 @@ impl MetadataLog {
             id,
             applied: vec![applied; cores],
             reader: Reader::Due,
+            long: None,
             read_in_turn: 0,
             unlisted: Unlisted::default(),
         }
@@ -86,6 +100,7 @@ impl MetadataLog {
     /// Applies nothing from now on.
     pub(crate) fn halt(&mut self) {
         self.reader = Reader::Halted;
+        self.long = None;
     }
 
     /// The offset up to which core 0 has applied the log.
@@ -172,6 +187,11 @@ impl MetadataLog {
         self.reader == Reader::Due
     }
 
+    /// Whether the next [`MetadataLog::read`] decodes a slice of a long batch.
+    pub(super) fn is_decoding(&self) -> bool {
+        self.long.is_some()
+    }
+
     /// Returns the next committed batches if they are in memory. Core 0 must have applied the earlier ones.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> Vec<CommittedBatch> {
         assert_eq!(self.reader, Reader::Due);
@@ -187,11 +207,25 @@ impl MetadataLog {
                     "the local metadata log ends before the controller's log start offset; restarting \
                      to load a snapshot"
                 );
-                return self.restart(cx, Vec::new());
+                self.restart(cx);
+                return Vec::new();
             }
+            self.long = None;
             self.applied.fill(start);
             cx.core.metadata_applied = start;
         }
+        if let Some(long) = &mut self.long {
+            assert_eq!(long.header.base_offset, self.applied[0].0);
+            let step = long
+                .decoder
+                .step(&long.header, &long.bytes, slice_records(cx.core));
+            let Some(decoded) = step.transpose() else {
+                return Vec::new();
+            };
+            self.long = None;
+            return Vec::from_iter(self.distribute(cx, self.applied_here(), decoded));
+        }
+
         let key = cx.core.reads.insert(PendingRead::Metadata);
         let (store, from) = (&mut cx.core.store, self.applied_here());
         let lookup = store.read_batches(self.id, from, key.to_ticket(), cx.out.disk());
@@ -231,46 +265,21 @@ impl MetadataLog {
             if header.base_offset != next.0 || header.next_offset() > end {
                 continue;
             }
-            let records = match decode_batch(&header, batch) {
-                Ok(records) => Arc::new(records),
-                Err(error) => {
-                    cx.out.fatal(format!(
-                        "highwater: {error}; was it written by a newer version? Update this node"
-                    ));
-                    self.halt();
-                    break;
-                }
-            };
-            let needed = records
-                .iter()
-                .map(|it| crate::core::format::needed_by(it, &cx.core.image))
-                .fold(0, u32::max);
-            if cx.core.raised_format < needed && !mutant("K09") {
-                // Earlier releases must reject this directory first.
-                cx.core.store.raise_format(needed);
-                self.reader = Reader::RetryAt(cx.now.plus_ms(1));
+            self.reader = Reader::Due;
+            if header.record_count as usize > slice_records(cx.core) && may_lag(cx.core) {
+                self.long = Some(Box::new(LongBatch {
+                    header,
+                    bytes: batch.to_vec(),
+                    decoder: BatchDecoder::default(),
+                }));
                 break;
             }
-            // Only a startup can recover a partition. The next process finds these records on disk.
-            let creates_stored = records.iter().any(|it| self.unlisted.is_created_by(it));
-            if next >= self.unlisted.log_end && creates_stored && !mutant("B51") {
-                tracing::warn!(
-                    "the local metadata log had lost the record of a partition that is on this disk; \
-                     restarting to recover the partition"
-                );
-                return self.restart(cx, batches);
-            }
-            let batch = CommittedBatch {
-                first: next.0 as u64,
-                records,
-                decided_ms: cx.now.wall_ms,
+
+            let Some(batch) = self.distribute(cx, next, decode_batch(&header, batch)) else {
+                break;
             };
-            for core in (1..cx.core.cores as u16).map(CoreId) {
-                cx.out.mail(core, Message::Metadata(batch.clone()));
-            }
-            self.read_in_turn += batch.records.len();
             batches.push(batch);
-            (next, self.reader) = (header.next_offset(), Reader::Due);
+            next = header.next_offset();
             if self.read_in_turn >= RECORDS_PER_TURN {
                 break;
             }
@@ -278,9 +287,60 @@ impl MetadataLog {
         batches
     }
 
-    fn restart(&mut self, cx: &mut Context<'_>, last: Vec<CommittedBatch>) -> Vec<CommittedBatch> {
+    /// Sends a batch to the other cores and returns it, unless the reader has to wait or halt.
+    fn distribute(
+        &mut self,
+        cx: &mut Context<'_>,
+        first: Offset,
+        decoded: Result<Vec<MetadataRecord>, MetadataRecordError>,
+    ) -> Option<CommittedBatch> {
+        let records = match decoded {
+            Ok(records) => Arc::new(records),
+            Err(error) => {
+                cx.out.fatal(format!(
+                    "highwater: {error}; was it written by a newer version? Update this node"
+                ));
+                self.halt();
+                return None;
+            }
+        };
+
+        let needed = records
+            .iter()
+            .map(|it| crate::core::format::needed_by(it, &cx.core.image))
+            .fold(0, u32::max);
+        if cx.core.raised_format < needed && !mutant("K09") {
+            // Earlier releases must reject this directory first.
+            cx.core.store.raise_format(needed);
+            self.reader = Reader::RetryAt(cx.now.plus_ms(1));
+            return None;
+        }
+
+        // Only a startup can recover a partition. The next process finds these records on disk.
+        let creates_stored = records.iter().any(|it| self.unlisted.is_created_by(it));
+        if first >= self.unlisted.log_end && creates_stored && !mutant("B51") {
+            tracing::warn!(
+                "the local metadata log had lost the record of a partition that is on this disk; \
+                 restarting to recover the partition"
+            );
+            self.restart(cx);
+            return None;
+        }
+
+        let batch = CommittedBatch {
+            first: first.0 as u64,
+            records,
+            decided_ms: cx.now.wall_ms,
+        };
+        for core in (1..cx.core.cores as u16).map(CoreId) {
+            cx.out.mail(core, Message::Metadata(batch.clone()));
+        }
+        self.read_in_turn += batch.records.len();
+        Some(batch)
+    }
+
+    fn restart(&mut self, cx: &mut Context<'_>) {
         self.halt();
         cx.out.start_again();
-        last
     }
 }

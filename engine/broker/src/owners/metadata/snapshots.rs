@@ -1,12 +1,17 @@
 //! Keeps the metadata log short. The controller appends a snapshot of its image, and deletes the records
 //! before it once every voter has it, or the log has grown by as many records again.
 //!
+//! A large snapshot is encoded in slices. Changes do not wait for it: any append discards the draft.
+//!
 //! Only an empty node can load a snapshot from another node. One that was away for too long restarts to
 //! load it.
 
 use highwater_base::Offset;
 use highwater_base::mutants::mutant;
+use highwater_meta::MetadataRecord;
+use highwater_meta::record::BatchEncoder;
 
+use super::backlog::slice_records;
 use super::log::MetadataLog;
 use crate::parts::context::Context;
 
@@ -14,6 +19,20 @@ use crate::parts::context::Context;
 pub const METADATA_RECORDS_MAX: u64 = 10_000;
 /// The delay before the next attempt, if the log does not accept a snapshot.
 const RETRY_MS: u64 = 10_000;
+/// The pause between two slices of a draft, and after a discarded one.
+const SLICE_MS: u64 = 1;
+const DISCARDED_MS: u64 = 1_000;
+/// After this many discarded drafts the next one is encoded at once, so that a busy log stays short.
+const DISCARDED_MAX: u32 = 8;
+
+/// A snapshot that is being encoded.
+#[derive(Debug)]
+struct Draft {
+    /// The end of the log whose image it repeats. All of that is committed.
+    at: Offset,
+    left: std::vec::IntoIter<MetadataRecord>,
+    encoder: BatchEncoder,
+}
 
 /// See the module.
 #[derive(Debug)]
@@ -21,6 +40,9 @@ pub(super) struct Snapshots {
     records_max: u64,
     /// The first offset and the end of a snapshot whose predecessors are not deleted yet.
     pub pending: Option<(Offset, Offset)>,
+    draft: Option<Box<Draft>>,
+    /// The drafts that were discarded since the last snapshot.
+    discarded: u32,
     not_before_ns: u64,
 }
 
@@ -29,8 +51,19 @@ impl Snapshots {
         Snapshots {
             records_max,
             pending: None,
+            draft: None,
+            discarded: 0,
             not_before_ns: 0,
         }
+    }
+
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.draft.as_ref().map(|_| self.not_before_ns)
+    }
+
+    /// This node may no longer append.
+    pub fn abort_draft(&mut self) {
+        self.draft = None;
     }
 
     /// On the active controller: appends a snapshot if one is due, or deletes what the last one replaces.
@@ -38,6 +71,10 @@ impl Snapshots {
         if let Some((begin, end)) = self.pending {
             return self.delete_before(cx, log, begin, end);
         }
+        if self.draft.is_some() {
+            return self.continue_draft(cx, log);
+        }
+
         let (image, end) = (&cx.core.image, cx.core.store.log_end(log.id));
         let replaced = (end.0 as u64).saturating_sub(image.snapshot_end());
         if replaced <= self.records_max || cx.core.metadata_applied != end {
@@ -51,15 +88,46 @@ impl Snapshots {
         if replaced < least as u64 || !cx.now.reached(self.not_before_ns) {
             return;
         }
-        let records = image.snapshot();
-        match log.append(cx, &records) {
-            Ok(snapshot_end) => {
+        self.draft = Some(Box::new(Draft {
+            at: end,
+            left: image.snapshot().into_iter(),
+            encoder: BatchEncoder::default(),
+        }));
+        self.continue_draft(cx, log);
+    }
+
+    fn continue_draft(&mut self, cx: &mut Context<'_>, log: &MetadataLog) {
+        let Some(mut draft) = self.draft.take_if(|_| cx.now.reached(self.not_before_ns)) else {
+            return;
+        };
+        if draft.at != cx.core.store.log_end(log.id) {
+            self.discarded += 1;
+            self.not_before_ns = cx.now.plus_ms(DISCARDED_MS);
+            return;
+        }
+
+        let count = match self.discarded < DISCARDED_MAX {
+            true => slice_records(cx.core),
+            false => usize::MAX,
+        };
+        for record in draft.left.by_ref().take(count) {
+            draft.encoder.push(&record, cx.now.wall_ms);
+        }
+        if draft.left.len() > 0 {
+            self.not_before_ns = cx.now.plus_ms(SLICE_MS);
+            self.draft = Some(draft);
+            return;
+        }
+
+        match cx.core.append(cx.now, log.id, &draft.encoder.finish()) {
+            Ok(appended) => {
                 tracing::info!(
-                    replaced,
-                    records = records.len(),
+                    replaced = (draft.at.0 as u64).saturating_sub(cx.core.image.snapshot_end()),
+                    records = appended.next_offset.0 - draft.at.0,
                     "snapshot of the metadata"
                 );
-                self.pending = Some((end, snapshot_end));
+                self.pending = Some((draft.at, appended.next_offset));
+                self.discarded = 0;
             }
             Err(error) => {
                 tracing::debug!(%error, "no snapshot of the metadata yet");

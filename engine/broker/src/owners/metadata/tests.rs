@@ -199,3 +199,41 @@ fn a_standalone_node_shortens_its_metadata_log_while_it_runs() {
         (10_000, 2)
     );
 }
+
+#[test]
+fn a_change_during_a_long_snapshot_is_not_lost_with_the_log_before_it() {
+    const GROUPS: usize = snapshots::METADATA_RECORDS_MAX as usize + 1;
+    let (mut node, _) = with_three_records();
+    node.shard(0).core.raised_format = u32::MAX;
+    let queue = |node: &mut TestNode, record| node.shard(0).owners.metadata.node().queue(record);
+    for number in 0..GROUPS {
+        let config = vec![("consumer.session.timeout.ms".to_owned(), "50000".to_owned())];
+        queue(
+            &mut node,
+            MetadataRecord::GroupConfig {
+                group: number.to_string(),
+                config,
+            },
+        );
+    }
+    let is_applied = (0..1000).any(|_| {
+        node.pass_ms(1);
+        node.shard(1).core.image.group_settings.groups().len() == GROUPS
+    });
+    assert!(is_applied);
+
+    queue(&mut node, MetadataRecord::ProducerIds { next: 7_000 });
+    (0..30).for_each(|_| node.pass_ms(1));
+    assert_eq!(
+        node.shard(0).core.image.snapshot_end(),
+        0,
+        "the draft is discarded"
+    );
+
+    (0..50).for_each(|_| node.pass_ms(100));
+    assert!(node.shard(0).metadata_log_start() > Some(Offset(GROUPS as i64)));
+    node.restart_by_replay();
+    let image = &node.shard(1).core.image;
+    assert_eq!(image.next_producer_id(), 7_000);
+    assert_eq!(image.group_settings.groups().len(), GROUPS);
+}

@@ -6,12 +6,13 @@ mod tests;
 use std::ops::Range;
 
 use highwater_meta::Topic;
+use highwater_meta::config::TopicConfig;
 use highwater_meta::image::Effect;
 use highwater_store::LogId;
 
 use super::{
     Replicas, apply_expirations, configure_log, known_topic, quarantine_entry, reconfigure, remove,
-    write_note,
+    reports, write_note,
 };
 use crate::base::partition_table::Owner;
 use crate::base::quarantine::Reason;
@@ -37,14 +38,26 @@ impl Replicas {
             let topic = known_topic(cx, *topic);
             let core = &mut *cx.core;
             if backlog.defer(core, Action::Open, &topic, *from..*to) {
-                let is_here =
-                    |it: &u32| core.image.core_of(&topic, *it, core.cores) == Some(core.id);
-                core.table
-                    .vacate(&core.image, &topic, (*from..*to).filter(is_here));
+                core.table.put(&core.image, &topic, &[]);
+                let entry = core.table.by_id(topic.id).expect("it was just put");
+                let is_here = |it: &u32| {
+                    entry.owner(*it as i32, core.cores) == Some(Owner::Elsewhere(core.id))
+                };
+                let awaited = Vec::from_iter((*from..*to).filter(is_here));
+                core.table.vacate(&core.image, &topic, awaited);
                 // Only the topic itself is announced now.
                 *to = *from;
             }
+        } else if let Effect::Reconfigure { topic } = applied.effect {
+            let topic = known_topic(cx, topic);
+            if keeps_kind(cx.core, &topic)
+                && backlog.defer(cx.core, Action::Configure, &topic, 0..topic.partitions)
+            {
+                reports::ineffective_settings(cx.core, &topic);
+                applied.effect = Effect::None;
+            }
         } else if matches!(applied.effect, Effect::ReconfigureBroker) && applied.changes_settings {
+            // Other records that concern all logs, such as a new owner of the bucket, apply at once.
             applied.changes_settings = false;
             follow_defaults(cx, backlog);
         }
@@ -97,6 +110,10 @@ impl Replicas {
                 decided_ms,
                 has_note,
             } => {
+                // A retried reassignment would put an empty log in the place of a closed one.
+                self.postponed
+                    .retain(|partition, _| partition.0 != topic.id);
+
                 let quarantine = quarantine_entry(cx, Reason::Deleted, topic.id, *decided_ms);
                 let logs = logs_of(cx.core, topic, partitions);
                 let mut has_data = false;
@@ -115,9 +132,26 @@ impl Replicas {
     }
 }
 
+/// Whether the same parts write and delete a topic's records under its new settings. Otherwise its logs
+/// cannot wait: a new leader takes its tiering from the image, and the store would contradict that.
+fn keeps_kind(core: &Core, topic: &Topic) -> bool {
+    let kind = |it: &TopicConfig| {
+        (
+            it.imports,
+            it.is_tiered.then_some((it.compacts, it.deletes)),
+        )
+    };
+    let old = core.table.by_id(topic.id);
+    old.is_some_and(|old| kind(&old.config) == kind(&topic.config))
+}
+
 fn follow_defaults(cx: &mut Context<'_>, backlog: &mut Backlog) {
     let all = cx.core.image.topics_by_id().into_iter();
-    let at_once = all.filter(|it| !backlog.defer(cx.core, Action::Configure, it, 0..it.partitions));
+    let at_once = all.filter(|topic| {
+        // No default begins or ends tiering or an import.
+        let may_wait = !topic.config.is_tiered || keeps_kind(cx.core, topic);
+        !(may_wait && backlog.defer(cx.core, Action::Configure, topic, 0..topic.partitions))
+    });
     for topic in Vec::from_iter(at_once.cloned()) {
         reconfigure(cx, &topic);
     }

@@ -1,12 +1,16 @@
 //! Changes of more partitions than fit one slice, on two cores.
 
-use highwater_base::{ErrorCode, Offset};
+use std::sync::Arc;
+
+use highwater_base::{CoreId, ErrorCode, Offset};
 use highwater_meta::MetadataRecord;
+use highwater_meta::config::TopicConfig;
 use highwater_port::{ConnectionId, MemoryHost, Service};
 use highwater_wire::ApiKey;
 use highwater_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
 use highwater_wire::records::RecordBatchBuilder;
 
+use crate::base::message::{CommittedBatch, Message};
 use crate::base::quarantine::{Entry, Reason};
 use crate::testing::{TestNode, batch};
 
@@ -191,4 +195,43 @@ fn a_changed_default_reaches_the_last_log_before_it_counts_as_applied() {
     (0..12).for_each(|_| node.pass_ms(HOUR_MS));
     let (core, log) = node.log_of("orders", LAST);
     assert_eq!(node.shard(core).core.store.log_start(log), Offset(1));
+}
+
+/// Gives core 1 a new setting, and returns the configuration that its data path has before any slice.
+fn begin_configuration(node: &mut TestNode, key: &str, value: &str) -> Arc<TopicConfig> {
+    let id = node.shard(0).core.topic_id_of("orders").unwrap();
+    let config = vec![(key.to_owned(), value.to_owned())];
+    let batch = CommittedBatch {
+        first: 1,
+        records: Arc::new(vec![MetadataRecord::TopicConfig {
+            topic_id: id.0,
+            config,
+        }]),
+        decided_ms: node.now.wall_ms,
+    };
+    let MemoryHost { service, out, .. } = &mut node.cores[1].host;
+    service.on_message(node.now, CoreId(0), Message::Metadata(batch), out);
+    config_in_force(node)
+}
+
+fn config_in_force(node: &mut TestNode) -> Arc<TopicConfig> {
+    Arc::clone(&node.shard(1).core.table.by_name("orders").unwrap().config)
+}
+
+#[test]
+fn a_setting_of_a_wide_topic_takes_effect_in_slices() {
+    let mut node = TestNode::new(2, &[("orders", PARTITIONS)]);
+    assert_ne!(
+        begin_configuration(&mut node, "retention.ms", "1").retention_ms,
+        1
+    );
+    node.settle();
+    assert_eq!(config_in_force(&mut node).retention_ms, 1);
+}
+
+#[test]
+fn tiering_begins_for_all_logs_at_once() {
+    let mut node = TestNode::new(2, &[("orders", PARTITIONS)]);
+    assert!(begin_configuration(&mut node, "remote.storage.enable", "true").is_tiered);
+    assert!(node.shard(1).owners.metadata.backlog.jobs.is_empty());
 }
