@@ -31,6 +31,8 @@ const STEP_INTERVAL_MS: u64 = 10;
 const GROUPS_PER_TICK_MAX: usize = 256;
 /// Tombstones written in one tick.
 const TOMBSTONES_PER_TICK_MAX: usize = 2000;
+/// A tick looks at no further group after so many.
+const TOMBSTONES_PER_TICK_ENOUGH: usize = 500;
 
 /// How far the round has come.
 #[derive(Debug, Default)]
@@ -83,7 +85,7 @@ impl Coordinator {
             let budget = TOMBSTONES_PER_TICK_MAX - tombstones;
             tombstones += self.expire_group(now, index, &id, budget, out);
             self.sweep.cursor = Some((index, id));
-            if tombstones >= TOMBSTONES_PER_TICK_MAX {
+            if tombstones >= TOMBSTONES_PER_TICK_ENOUGH {
                 // What is left of this group is looked at in the next round: a disk that takes no
                 // writes would otherwise be offered the same ones again at once.
                 break;

@@ -24,8 +24,8 @@ use crate::port::{Outbox, WriteId};
 use crate::transactional::PendingOffsets;
 use crate::turn::Gate;
 
-/// Bytes of one part; a single record may be larger.
-const PART_BYTES_MAX: usize = 512 * 1024;
+/// Bytes of one part, which is written and loaded in one turn. A single record may be larger.
+const PART_BYTES_MAX: usize = 48 * 1024;
 /// What a record takes besides key and value, at most.
 const RECORD_OVERHEAD_BYTES: usize = 32;
 /// A log is left alone until this much was appended since its last snapshot…
@@ -255,7 +255,12 @@ fn add_group(
             *cursor = Cursor::Consumer(Arc::clone(id), Arc::clone(key));
         }
     }
-    for (topic, slots) in &group.offsets {
+
+    let from = match cursor {
+        Cursor::Offset(_, topic, _) => Bound::Included(Arc::clone(topic)),
+        Cursor::Start | Cursor::Record(_) | Cursor::Consumer(..) => Bound::Unbounded,
+    };
+    for (topic, slots) in group.offsets.range((from, Bound::Unbounded)) {
         for (partition, slot) in slots {
             let key = || RecordKey::Offset {
                 group: Arc::clone(id),
