@@ -340,36 +340,29 @@ impl ConsumerGroup {
         }
         // The first threads of all processes come first, so that few tasks spread over processes.
         let mut ranks = BTreeMap::<&str, usize>::new();
-        let mut members = BTreeMap::new();
-        for (id, member) in self
-            .members
-            .iter()
-            .filter(|(_, it)| !application.is_stale(it))
-        {
-            let rank = ranks.entry(process_id(member)).or_default();
-            *rank += 1;
-            members.insert(
-                (*rank, id),
-                Thread {
-                    process: process_id(member),
-                    former: &member.target,
-                },
-            );
+        let (mut ranked, mut changed) = (Vec::new(), Vec::new());
+        for (id, member) in &self.members {
+            if !application.is_stale(member) {
+                let rank = ranks.entry(process_id(member)).or_default();
+                *rank += 1;
+                ranked.push((*rank, id, member));
+            } else if !member.target.is_empty() {
+                changed.push((Arc::clone(id), Partitions::new()));
+            }
         }
-        let (ids, threads): (Vec<_>, Vec<_>) = members
-            .into_iter()
-            .map(|((_, id), it)| (Arc::clone(id), it))
-            .unzip();
-        let mut targets = BTreeMap::from_iter(
-            self.members
-                .keys()
-                .map(|id| (Arc::clone(id), Partitions::new())),
-        );
-        targets.extend(
-            ids.into_iter()
-                .zip(assignor::assign(&threads, &application.tasks())),
-        );
+        ranked.sort_by_key(|(rank, ..)| *rank);
+
+        let threads = Vec::from_iter(ranked.iter().map(|(.., member)| Thread {
+            process: process_id(member),
+            former: &member.target,
+        }));
+        let targets = assignor::assign(&threads, &application.tasks());
+        for ((_, id, member), target) in ranked.into_iter().zip(targets) {
+            if target != *member.target {
+                changed.push((Arc::clone(id), target));
+            }
+        }
         self.assignment_epoch = self.epoch;
-        self.set_targets(turn, targets.into_iter().collect());
+        self.set_targets(turn, changed);
     }
 }
