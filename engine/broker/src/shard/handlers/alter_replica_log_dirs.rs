@@ -3,6 +3,7 @@
 //! A node has one directory. So a replica is where it is wanted already, or there is no such directory.
 
 use highwater_base::ErrorCode;
+use highwater_meta::Topic;
 use highwater_wire::Array;
 use highwater_wire::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
@@ -27,14 +28,8 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     Ok(())
 }
 
-fn verdict(core: &Core, path: &str, topic: &str, partition: i32) -> ErrorCode {
-    if core.node.config.data_dir != std::path::Path::new(path) {
-        return ErrorCode::LogDirNotFound;
-    }
-    let named = core
-        .image
-        .topic_by_name(topic)
-        .zip(u32::try_from(partition).ok());
+fn verdict(core: &Core, topic: Option<&Topic>, partition: i32) -> ErrorCode {
+    let named = topic.zip(u32::try_from(partition).ok());
     let known = named.filter(|(topic, number)| *number < topic.partitions);
     match known.and_then(|(topic, number)| core.image.core_slot(topic, number)) {
         Some(_) => ErrorCode::None,
@@ -52,14 +47,14 @@ fn encode(
     let denial = core.access(request).to_cluster().err();
     let mut topics: Vec<(&str, Vec<_>)> = Vec::new();
     for directory in decoded.dirs.iter() {
+        let is_unknown = core.node.config.data_dir != std::path::Path::new(directory.path);
+        let error = denial.or(is_unknown.then_some(ErrorCode::LogDirNotFound));
         for topic in directory.topics.iter() {
-            let result =
-                |partition_index| AlterReplicaLogDirPartitionResult {
-                    partition_index,
-                    error_code: as_code(denial.unwrap_or_else(|| {
-                        verdict(core, directory.path, topic.name, partition_index)
-                    })),
-                };
+            let known = core.image.topic_by_name(topic.name);
+            let result = |partition_index| AlterReplicaLogDirPartitionResult {
+                partition_index,
+                error_code: as_code(error.unwrap_or_else(|| verdict(core, known, partition_index))),
+            };
             topics.push((topic.name, topic.partitions.iter().map(result).collect()));
         }
     }

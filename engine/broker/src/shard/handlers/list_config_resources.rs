@@ -62,30 +62,30 @@ fn encode(
         Ok(types) => (types, ErrorCode::None),
         Err(error) => (Vec::new(), error),
     };
-    let mut names: Vec<(i8, String)> = Vec::new();
+
+    let brokers = Vec::from_iter(core.brokers().iter().map(|it| it.id.to_string()));
+    let mut resources = Vec::new();
     for resource_type in types {
-        let found: Vec<String> = match resource_type {
-            RESOURCE_GROUP => core.image.group_settings.groups().cloned().collect(),
-            RESOURCE_TOPIC => {
-                let topics = core.image.topics_by_name();
-                topics.map(|topic| topic.name.to_string()).collect()
-            }
+        let names: Vec<&str> = match resource_type {
+            RESOURCE_GROUP => core
+                .image
+                .group_settings
+                .groups()
+                .map(String::as_str)
+                .collect(),
+            RESOURCE_TOPIC => core.image.topics_by_name().map(|it| &*it.name).collect(),
             RESOURCE_BROKER | RESOURCE_BROKER_LOGGER => {
-                let brokers = core.brokers();
-                brokers.iter().map(|broker| broker.id.to_string()).collect()
+                brokers.iter().map(String::as_str).collect()
             }
-            // Neither client metrics nor groups have a configuration that could be set here.
+            // Client metrics have no configuration that could be set here.
             _ => Vec::new(),
         };
-        names.extend(found.into_iter().map(|name| (resource_type, name)));
+        resources.extend(names.into_iter().map(|resource_name| ListedConfigResource {
+            resource_name,
+            resource_type,
+        }));
     }
-    let resources: Vec<ListedConfigResource<'_>> = names
-        .iter()
-        .map(|(resource_type, name)| ListedConfigResource {
-            resource_name: name,
-            resource_type: *resource_type,
-        })
-        .collect();
+
     let response = ListConfigResourcesResponse {
         error_code: as_code(error),
         config_resources: Array::from(&resources),
