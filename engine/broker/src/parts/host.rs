@@ -13,7 +13,7 @@ mod read_index;
 pub mod requests;
 mod writing;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -61,6 +61,10 @@ pub trait Coordinator: Sized + 'static {
     fn rejection(request: &Self::Request, error: ErrorCode) -> Self::Response;
     /// The partition of a request that only the latest leader may answer from memory.
     fn partition_to_confirm(&self, request: &Self::Request) -> Option<u32>;
+    /// Whether a response is one of many that become due together. The host sends those in slices.
+    fn ends_shared_wait(_response: &Self::Response) -> bool {
+        false
+    }
     /// The transaction in which a request writes. The host verifies it first.
     fn claim_of(_request: &Self::Request) -> Option<&Claim> {
         None
@@ -191,6 +195,8 @@ pub struct Host<C: Coordinator> {
     /// The requests that the coordinator has not answered, and an index of them by sender.
     pending: Slab<requests::Origin<C::Response>>,
     by_sender: BTreeSet<(CoreId, u64, Key)>,
+    /// Responses that wait for a [`requests::Mail::SendSlice`]. Connections bound them.
+    unsent: VecDeque<(Ticket, C::Response)>,
     /// The partitions that this core leads.
     logs: BTreeMap<u32, PendingWrites>,
     loads: Loads,
@@ -211,6 +217,7 @@ impl<C: Coordinator> Host<C> {
             gathers: Gathers::default(),
             pending: Slab::default(),
             by_sender: BTreeSet::new(),
+            unsent: VecDeque::new(),
             logs: BTreeMap::new(),
             loads: Loads::default(),
             unverified: Vec::new(),

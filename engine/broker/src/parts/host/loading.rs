@@ -12,6 +12,7 @@ use highwater_base::{BatchHeader, Now, Offset};
 use highwater_store::{LogId, Lookup};
 
 use super::pending_writes::PendingWrites;
+use super::requests::Mail;
 use super::{Coordinator, Host, Input};
 use crate::base::log_facts::Tenant;
 use crate::base::reads::PendingRead;
@@ -21,6 +22,8 @@ use crate::parts::host::HostContext;
 const LOADS_AT_ONCE: usize = 8;
 /// The delay before a stalled load is retried.
 const RETRY_MS: u64 = 100;
+/// A slice ends with the batch that reaches so many bytes, of all partitions together.
+const SLICE_BYTES: usize = 16 << 10;
 
 /// The partitions that are being loaded.
 #[derive(Debug, Default)]
@@ -33,6 +36,12 @@ pub(super) struct Loads {
     /// Those whose read error has been logged.
     failed: BTreeSet<u32>,
     pub retry_at_ns: Option<u64>,
+    /// The rest of each read that did not fit a slice. Its load waits as if the read were still in flight.
+    postponed: BTreeMap<u32, (Offset, Vec<u8>)>,
+    /// What has been loaded since the last [`Mail::LoadSlice`].
+    slice_bytes: usize,
+    /// A [`Mail::LoadSlice`] is under way.
+    is_scheduled: bool,
 }
 
 impl Loads {
@@ -41,6 +50,7 @@ impl Loads {
         self.reading.remove(&partition);
         self.stalled.remove(&partition);
         self.failed.remove(&partition);
+        self.postponed.remove(&partition);
     }
 
     fn stall(&mut self, now: Now, partition: u32) {
@@ -98,7 +108,9 @@ impl<C: Coordinator> Host<C> {
     /// Reads until the load completes or has to wait.
     pub(super) fn load(&mut self, cx: &mut HostContext<'_>, partition: u32) {
         let log = self.logs[&partition].log;
-        while let Some(&from) = self.loads.reading.get(&partition) {
+        while let Some(&from) = self.loads.reading.get(&partition)
+            && !self.loads.postponed.contains_key(&partition)
+        {
             if from < cx.core.store.log_start(log) {
                 // An earlier rewrite has taken effect meanwhile. That is no loss.
                 self.step(cx.now, Input::Loading(partition));
@@ -146,6 +158,7 @@ impl<C: Coordinator> Host<C> {
         // The read may belong to an earlier leadership.
         if self.loads.reading.get(&partition) != Some(&from)
             || self.loads.stalled.contains(&partition)
+            || self.loads.postponed.contains_key(&partition)
         {
             return;
         }
@@ -165,18 +178,45 @@ impl<C: Coordinator> Host<C> {
         self.start_loads(cx);
     }
 
-    /// Passes on whole batches, except those before the next offset.
+    /// [`Mail::LoadSlice`] has arrived.
+    pub(super) fn load_slice(&mut self, cx: &mut HostContext<'_>) {
+        self.loads.is_scheduled = false;
+        self.loads.slice_bytes = 0;
+        if let Some((partition, (from, bytes))) = self.loads.postponed.pop_first() {
+            self.read_done(cx, (partition, from), Ok(&bytes));
+        }
+        self.schedule_slice(cx);
+    }
+
+    fn schedule_slice(&mut self, cx: &mut HostContext<'_>) {
+        if !self.loads.is_scheduled && !self.loads.postponed.is_empty() {
+            self.loads.is_scheduled = true;
+            Mail::<C>::LoadSlice.continue_later(cx);
+        }
+    }
+
+    /// Passes on whole batches, except those before the next offset, until the slice is full.
     fn load_batches(&mut self, cx: &mut HostContext<'_>, partition: u32, mut bytes: &[u8]) {
         let before = self.loads.reading[&partition];
         let mut next = before;
         while let Ok(header) = BatchHeader::parse(bytes)
             && let Some((batch, rest)) = bytes.split_at_checked(header.total_bytes())
         {
-            bytes = rest;
+            let unloaded = std::mem::replace(&mut bytes, rest);
             let (from, to) = (Offset(header.base_offset), header.next_offset());
             if to <= next {
                 continue;
             }
+
+            if self.loads.slice_bytes >= SLICE_BYTES {
+                self.loads.reading.insert(partition, next);
+                self.loads
+                    .postponed
+                    .insert(partition, (next, unloaded.to_vec()));
+                return self.schedule_slice(cx);
+            }
+            self.loads.slice_bytes += batch.len();
+
             if from > next {
                 self.step(cx.now, Input::Lost(partition, next, from));
             }

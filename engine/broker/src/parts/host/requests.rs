@@ -19,6 +19,9 @@ use crate::core::{Core, Encoder};
 use crate::parts::host::HostContext;
 use crate::policies::guards::calls::Caller;
 
+/// The responses of a rebalance that one turn sends. Each is a write to another socket.
+pub(super) const SLICE_RESPONSES: usize = 32;
+
 /// Between the hosts of two cores. A number beside a request or response is its index in the gather.
 pub enum Mail<C: Coordinator> {
     Requests(u64, Vec<(u32, C::Request)>, Option<Account>),
@@ -26,6 +29,18 @@ pub enum Mail<C: Coordinator> {
     Responses(u64, Vec<(u32, C::Response)>),
     /// The client has disconnected.
     Forget(u64),
+    /// From this same core: the next of the unsent responses may leave.
+    SendSlice,
+    /// From this same core: the next batches that have been read may be loaded.
+    LoadSlice,
+}
+
+impl<C: Coordinator> Mail<C> {
+    /// This core gets the mail after it has served new inputs.
+    pub(super) fn continue_later(self, cx: &mut HostContext<'_>) {
+        cx.out
+            .continue_later(cx.core.id, Message::Coordinator(Box::new(self)));
+    }
 }
 
 /// Who waits for a response.
@@ -188,6 +203,8 @@ impl<C: Coordinator> Host<C> {
                 self.drive(cx);
             }
             Mail::Responses(ticket, responses) => self.fill(cx, ticket, responses),
+            Mail::SendSlice => self.send_slice(cx),
+            Mail::LoadSlice => self.load_slice(cx),
             Mail::Forget(ticket) => {
                 let range =
                     (from, ticket, Key::FIRST)..(from, ticket.saturating_add(1), Key::FIRST);
@@ -241,6 +258,28 @@ impl<C: Coordinator> Host<C> {
         match reply_to.core == cx.core.id {
             true => self.fill(cx, reply_to.ticket, [(reply_to.index, response)]),
             false => self.gathers.leave(reply_to, response),
+        }
+    }
+
+    pub(super) fn respond_later(
+        &mut self,
+        cx: &mut HostContext<'_>,
+        ticket: Ticket,
+        response: C::Response,
+    ) {
+        if self.unsent.is_empty() {
+            Mail::<C>::SendSlice.continue_later(cx);
+        }
+        self.unsent.push_back((ticket, response));
+    }
+
+    fn send_slice(&mut self, cx: &mut HostContext<'_>) {
+        let count = self.unsent.len().min(SLICE_RESPONSES);
+        for (ticket, response) in Vec::from_iter(self.unsent.drain(..count)) {
+            self.respond(cx, ticket, response);
+        }
+        if !self.unsent.is_empty() {
+            Mail::<C>::SendSlice.continue_later(cx);
         }
     }
 

@@ -8,6 +8,7 @@ use highwater_base::transaction::Marker;
 use highwater_base::{ErrorCode, Offset};
 use highwater_store::{AppendError, Appended};
 
+use super::requests::SLICE_RESPONSES;
 use super::{Coordinator, Host, Input};
 use crate::parts::host::HostContext;
 
@@ -36,8 +37,12 @@ impl<C: Coordinator> Host<C> {
     /// Performs the coordinator's outputs until it has no more.
     pub(super) fn drive(&mut self, cx: &mut HostContext<'_>) {
         let mut outputs: VecDeque<_> = self.outputs.drain(..).collect();
+        let is_burst = outputs.len() > SLICE_RESPONSES;
         while let Some(output) = outputs.pop_front() {
             match output {
+                Output::Answer(ticket, response) if is_burst && C::ends_shared_wait(&response) => {
+                    self.respond_later(cx, ticket, response)
+                }
                 Output::Answer(ticket, response) => self.respond(cx, ticket, response),
                 Output::Append {
                     partition,
