@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use crate::{ErrorCode, Offset};
 
@@ -13,6 +14,16 @@ pub struct Ticket(pub u64);
 /// A write to one partition of the coordinator's topic; grows by one with each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteId(pub u64);
+
+/// The keys that a coordinator looks at for one page of a listing, whether or not they pass its filter.
+pub const LIST_PAGE_KEYS: usize = 256;
+
+/// The last key that a page of a listing has looked at. Pages go by partition, and then by key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListCursor {
+    pub partition: u32,
+    pub key: Arc<str>,
+}
 
 /// An action for the host, which performs them in order. `R` is a response, and `O` an action that
 /// only this coordinator has.

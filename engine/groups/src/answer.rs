@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use highwater_base::ErrorCode;
+use highwater_base::coordinator::ListCursor;
 
 use crate::ShareStates;
 use crate::consumer::messages::{ConsumerHeartbeatAnswer, DescribedConsumerGroup, Rejection};
@@ -29,6 +30,8 @@ pub enum GroupAnswer {
     List {
         error: ErrorCode,
         groups: Vec<ListedGroup>,
+        /// `None` on the last page.
+        next: Option<ListCursor>,
     },
     Describe(DescribedGroup),
     Delete(ErrorCode),
@@ -72,6 +75,7 @@ impl GroupAnswer {
             GroupRequest::List { .. } => GroupAnswer::List {
                 error,
                 groups: Vec::new(),
+                next: None,
             },
             GroupRequest::Describe { group } => {
                 GroupAnswer::Describe(DescribedGroup::without_members(group, "", error))

@@ -15,7 +15,7 @@ pub(crate) mod classic;
 mod heartbeat;
 mod hosting;
 pub(crate) mod kind;
-mod member;
+pub(crate) mod member;
 pub(crate) mod messages;
 pub(crate) mod records;
 pub(crate) mod streams;

@@ -31,7 +31,7 @@ use crate::turn::{Action, Gate, GroupCounters, Turn};
 use highwater_base::coordinator::Phase;
 
 /// Groups whose deadlines are looked at in one tick; the others follow in the next.
-const FIRED_PER_TICK_MAX: usize = 1000;
+const FIRED_PER_TICK_MAX: usize = 128;
 
 /// All groups of one core.
 #[derive(Debug)]
@@ -139,9 +139,10 @@ impl Coordinator {
             states,
             types,
             protocol_types,
+            after,
         } = &request
         {
-            let answer = self.list(states, types, protocol_types);
+            let answer = self.list(states, types, protocol_types, after.as_ref());
             return self.answer(ticket, answer, out);
         }
         let group = request.group().to_owned();

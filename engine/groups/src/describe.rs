@@ -15,7 +15,7 @@ use crate::group::{Group, Membership};
 use crate::partition::{Partition, RecordKey};
 use crate::turn::GroupCounters;
 use crate::{DeliveryState, offsets_partition};
-use highwater_base::coordinator::Phase;
+use highwater_base::coordinator::{LIST_PAGE_KEYS, ListCursor, Phase};
 
 /// One group in short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -212,6 +212,7 @@ impl Coordinator {
         states: &[String],
         types: &[String],
         protocol_types: &[String],
+        after: Option<&ListCursor>,
     ) -> GroupAnswer {
         let is_loading = self.loading_partitions() > 0;
         let may_lack_groups = self.partitions.values().any(Partition::may_lack_groups);
@@ -222,7 +223,15 @@ impl Coordinator {
         } else {
             ErrorCode::None
         };
-        let groups = self.known_groups().filter(|group| {
+
+        let rest = self.groups_after(after.map(|it| (it.partition, &*it.key)));
+        let page = Vec::from_iter(rest.take(LIST_PAGE_KEYS));
+        let next = page.get(LIST_PAGE_KEYS - 1).map(|last| ListCursor {
+            partition: last.partition,
+            key: Arc::clone(&last.group.id),
+        });
+
+        let groups = page.iter().map(|view| view.group).filter(|group| {
             let protocol_type = group.protocol_type().unwrap_or_default();
             passes(states, group.shown_state().1)
                 && passes(types, group.type_name())
@@ -237,6 +246,7 @@ impl Coordinator {
         GroupAnswer::List {
             error,
             groups: groups.collect(),
+            next,
         }
     }
 

@@ -47,6 +47,7 @@ pub use answer::{
 pub use classic::GroupState;
 pub use consumer::access::{TopicAccess, Viewer};
 pub use consumer::kind::GroupKind;
+pub use consumer::member::Subscription;
 pub use consumer::messages::{
     ConsumerHeartbeat, ConsumerHeartbeatAnswer, DescribedConsumer, DescribedConsumerGroup,
     Extension, Rejection,

@@ -437,6 +437,10 @@ fn hide_uncertain(here: &Partition, id: &str, topics: &mut [(Arc<str>, Vec<Fetch
 
 /// Replaces offsets that a transaction may still change by an error, on which clients retry.
 fn hide_pending(here: &Partition, id: &str, topics: &mut [(Arc<str>, Vec<FetchedOffset>)]) {
+    if here.pending_offsets.keys_of(id).next().is_none() {
+        return;
+    }
+
     let group: Arc<str> = Arc::from(id);
     for (topic, rows) in topics {
         for row in rows {
@@ -492,8 +496,9 @@ fn fetch_some(offsets: &Offsets, topics: TopicPartitions) -> Vec<(Arc<str>, Vec<
 fn fetch_all(offsets: &Offsets) -> Vec<(Arc<str>, Vec<FetchedOffset>)> {
     let answers = offsets.iter().map(|(topic, slots)| {
         let seen = slots.iter().filter(|(_, slot)| visible(slot).is_some());
-        let answers = seen.map(|(partition, slot)| fetched(*partition, visible(slot)));
-        (Arc::clone(topic), answers.collect::<Vec<_>>())
+        let mut found = Vec::with_capacity(slots.len());
+        found.extend(seen.map(|(partition, slot)| fetched(*partition, visible(slot))));
+        (Arc::clone(topic), found)
     });
     answers.filter(|(_, found)| !found.is_empty()).collect()
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use highwater_base::ErrorCode;
+use highwater_base::coordinator::ListCursor;
 use highwater_base::transaction::Claim;
 
 use crate::answer::PartitionResults;
@@ -54,6 +55,8 @@ pub enum GroupRequest {
         states: Vec<String>,
         types: Vec<String>,
         protocol_types: Vec<String>,
+        /// `None` for the first page.
+        after: Option<ListCursor>,
     },
     /// DescribeGroups (key 15) of one group.
     Describe { group: String },

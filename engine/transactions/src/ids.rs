@@ -192,9 +192,14 @@ impl Ids {
 
     /// The ids that follow `last` in alphabetical order.
     pub fn after(&self, last: Option<&str>) -> impl Iterator<Item = &Arc<str>> {
+        self.entries_after(last).map(|(id, _)| id)
+    }
+
+    /// The same with their entries.
+    pub fn entries_after(&self, last: Option<&str>) -> impl Iterator<Item = (&Arc<str>, &Entry)> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
         let rest = self.entries.range::<str, _>((from, Bound::Unbounded));
-        rest.map(|(id, _)| id)
+        rest.map(|(id, entry)| (id, &**entry))
     }
 
     pub fn of_producer(&self, producer_id: i64) -> Option<(&Arc<str>, &Entry)> {

@@ -17,7 +17,7 @@ mod rules;
 
 pub use coordinator::{Config, Coordinator, Limits, MarkerOrder, Order, Totals};
 pub use record::{Record, State, TopicPartitions, decode_key};
-pub use request::{Action, Filter, Grant, Request, Response};
+pub use request::{Action, Filter, Grant, ListedId, Request, Response};
 
 /// The topic with the state of all transactional ids.
 pub const STATE_TOPIC: &str = "__transaction_state";

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use highwater_base::ErrorCode;
+use highwater_base::coordinator::ListCursor;
 use highwater_base::transaction::{Outcome, ProducerEpoch, Protocol};
 use highwater_wire::pattern::Pattern;
 
@@ -55,7 +56,8 @@ pub enum Request {
         /// The host passes it on only once it has confirmed that this node still leads.
         is_confirmed: bool,
     },
-    List(Arc<Filter>),
+    /// The first page of the ids, or the one after a cursor.
+    List(Arc<Filter>, Option<ListCursor>),
     Inquire {
         /// The partition of `__transaction_state` that is asked.
         index: u32,
@@ -75,6 +77,9 @@ impl Request {
     }
 }
 
+/// Transactional id, producer id and state.
+pub type ListedId = (Arc<str>, i64, State);
+
 /// A successful action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
@@ -88,8 +93,8 @@ pub enum Response {
     Granted(Grant),
     Rejected(ErrorCode),
     Described(Box<Record>),
-    /// Transactional id, producer id and state.
-    Listed(Vec<(Arc<str>, i64, State)>),
+    /// With a cursor if another page may follow.
+    Listed(Vec<ListedId>, Option<ListCursor>),
     Verdict(Verdict),
 }
 
@@ -100,7 +105,7 @@ impl Response {
         match self {
             Response::Granted(grant) => Ok(*grant),
             Response::Rejected(code) => Err(*code),
-            Response::Described(_) | Response::Listed(_) | Response::Verdict(_) => {
+            Response::Described(_) | Response::Listed(..) | Response::Verdict(_) => {
                 unreachable!("a description grants nothing")
             }
         }

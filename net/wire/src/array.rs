@@ -174,6 +174,74 @@ impl<'a, T: Element<'a>> IntoIterator for Array<'a, T> {
     }
 }
 
+/// A copy of a decoded [`Array`], whose elements can be read after its frame is gone.
+#[derive(Debug, Default)]
+pub struct UnreadArray {
+    bytes: Vec<u8>,
+    /// Where the next element begins.
+    at: usize,
+    left: usize,
+    version: i16,
+    flexible: bool,
+}
+
+impl UnreadArray {
+    /// # Panics
+    /// When the array has elements that were not decoded from bytes.
+    #[must_use]
+    pub fn of<T>(array: Array<'_, T>) -> UnreadArray {
+        let Form::Walked {
+            bytes,
+            count,
+            version,
+            flexible,
+        } = array.0
+        else {
+            assert!(
+                array.is_empty(),
+                "the array was decoded, or its version lacks it"
+            );
+            return UnreadArray::default();
+        };
+        UnreadArray {
+            bytes: bytes.to_vec(),
+            at: 0,
+            left: count,
+            version,
+            flexible,
+        }
+    }
+
+    /// The number of elements that have not been read.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.left
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.left == 0
+    }
+
+    /// The encoded size of the elements that have not been read.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes.len() - self.at
+    }
+
+    /// Reads the next element.
+    ///
+    /// # Panics
+    /// When `T` is not the element type of the original array.
+    pub fn pop<'a, T: Element<'a>>(&'a mut self) -> Option<T> {
+        self.left = self.left.checked_sub(1)?;
+        let mut reader = Reader::new(&self.bytes[self.at..]);
+        let element = T::read(self.version, self.flexible, &mut reader);
+        self.at = self.bytes.len() - reader.left();
+        Some(element.expect("it decoded when the array was checked"))
+    }
+}
+
 impl<'a> Element<'a> for &'a str {
     fn read(_: i16, flexible: bool, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         reader.string(flexible, "string of an array")

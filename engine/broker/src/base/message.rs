@@ -95,6 +95,8 @@ pub enum Message {
     LongResponse,
     /// From this same core: the replies to the queries of such a slice.
     SliceReplies(Box<(Request, Vec<QueryResult>)>),
+    /// From this same core: what coordinators have returned for such a slice.
+    SliceResponses(Box<dyn Any + Send>),
     /// From this same core, through another thread: the verdict on a password or a token.
     Verified(Box<crate::base::caller::Verified>),
     /// What the sender has charged to quotas: buckets and nanoseconds.

@@ -15,7 +15,8 @@ use crate::parts::fetch::FetchContext;
 use crate::parts::fetch::table::Fetches;
 use crate::parts::host::requests::{Ask, ClientRequest, Route};
 use crate::parts::host::{Event, HostContext, LogEvent};
-use crate::parts::long_responses::partitions::{PartitionRows, QueriedPartition, QueriedTopic};
+use crate::parts::long_responses::inquiries::{Inquiry, begin as begin_inquiry};
+use crate::parts::long_responses::partitions::{PartitionRows, QueriedPartition};
 use crate::parts::long_responses::{LongResponses, Rows};
 use crate::parts::produce::Produces;
 use crate::parts::query::{Queries, TopicQuery};
@@ -112,9 +113,8 @@ impl Context<'_> {
     pub fn query_partitions(
         &mut self,
         request: Request,
-        topics: Vec<QueriedTopic<impl QueriedPartition>>,
+        mut rows: PartitionRows<impl QueriedPartition>,
     ) {
-        let mut rows = PartitionRows::new(topics);
         if let Some(bytes) = rows.long_bytes() {
             return self
                 .long_responses
@@ -125,6 +125,24 @@ impl Context<'_> {
         let (held, finish) = (HeldRequest::bare(request), rows.into_finish());
         self.queries
             .gather_for(self.core, self.policies, held, finish, parts, self.out);
+    }
+
+    /// Asks coordinators and responds with their rows, in slices if they are many.
+    pub fn inquire(&mut self, request: Request, inquiry: impl Inquiry) {
+        let (all, mut cx) = self.hosts();
+        begin_inquiry(all, &mut cx, request, inquiry);
+    }
+
+    /// See [`LongResponses::step`].
+    pub fn step_long_response(&mut self) {
+        self.long_responses.step(
+            self.core,
+            self.policies,
+            self.queries,
+            self.coordinators,
+            self.now,
+            self.out,
+        );
     }
 
     /// Sends each part of a request to the coordinator of its key.

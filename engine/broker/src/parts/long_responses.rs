@@ -3,12 +3,16 @@
 //! Each row is encoded at one moment, but two rows may show different moments between the request and its
 //! response. Holding the image instead would let any client delay a failover.
 //!
-//! A slice may first query partitions. Its response then waits for their replies, and the others go on.
+//! A slice may first query partitions or coordinators. Its response then waits, and the others go on.
 
+pub mod inquiries;
+pub mod names;
 pub mod partitions;
 
+use std::any::Any;
 use std::collections::VecDeque;
 
+use highwater_base::Now;
 use highwater_port::{Outbox, SendPiece};
 use highwater_wire::EncodeError;
 use highwater_wire::array::Element;
@@ -20,14 +24,29 @@ use crate::base::request::{HeldRequest, Request};
 use crate::base::request_order::State;
 use crate::core::gather::Finish;
 use crate::core::{Core, Encoded};
+use crate::parts::coordinators::Coordinators;
+use crate::parts::host::HostContext;
 use crate::parts::query::{Queries, TopicQuery};
 use crate::policies::Policies;
+
+/// Longer runs of encoded bytes are moved instead of copied.
+const RUN_BYTES: usize = 32 << 10;
 
 /// The rows of a response that are still to be encoded.
 pub trait Rows {
     /// The queries whose replies the next slice needs. Called once before each slice.
     fn next_queries(&mut self, _: &Core, _: &Request) -> Vec<TopicQuery> {
         Vec::new()
+    }
+
+    /// Sends the requests to coordinators that the next slice needs. False if it needs none.
+    fn ask(&mut self, _: &mut Coordinators, _: &mut HostContext<'_>, _: &Request) -> bool {
+        false
+    }
+
+    /// Takes the responses to [`Rows::ask`], and returns their memory in bytes.
+    fn receive(&mut self, _: &Core, _: &Request, _: Box<dyn Any + Send>) -> usize {
+        unreachable!("these rows ask no coordinator")
     }
 
     /// Encodes the next rows, for about a quarter of a millisecond.
@@ -54,6 +73,8 @@ pub trait Rows {
 #[derive(Default)]
 pub struct Slice {
     rows: usize,
+    /// What precedes `bytes`. A row may have megabytes, which take too long to copy.
+    runs: Vec<Vec<u8>>,
     bytes: Vec<u8>,
 }
 
@@ -71,19 +92,45 @@ impl Slice {
     }
 
     pub fn push<'a>(&mut self, request: &Request, row: &impl Element<'a>) -> Encoded {
+        if self.bytes.len() >= RUN_BYTES {
+            self.runs.push(std::mem::take(&mut self.bytes));
+        }
         self.rows += 1;
         encode_row(request, row, &mut self.bytes)
+    }
+
+    /// Adds the rows of another slice.
+    pub fn append(&mut self, other: Slice) {
+        self.rows += other.rows;
+        self.append_bytes(other);
+    }
+
+    fn append_bytes(&mut self, mut other: Slice) {
+        if other.runs.is_empty() && other.bytes.len() < RUN_BYTES {
+            return self.bytes.extend_from_slice(&other.bytes);
+        }
+        self.runs
+            .push(std::mem::replace(&mut self.bytes, other.bytes));
+        self.runs.append(&mut other.runs);
     }
 
     /// Adds a row with an array of the rows `inner`. `blank` encodes it with a number of default ones.
     pub fn push_around(
         &mut self,
         request: &Request,
-        inner: &Slice,
+        inner: Slice,
         blank: impl Fn(usize, &mut Vec<u8>) -> Encoded,
     ) -> Encoded {
         self.rows += 1;
-        inner.encode_within(request, blank, &mut self.bytes)
+        if inner.rows == 0 {
+            return blank(0, &mut self.bytes);
+        }
+
+        let (head, tail) = surroundings(request, inner.rows, blank)?;
+        self.bytes.extend_from_slice(&head);
+        self.append_bytes(inner);
+        self.bytes.extend_from_slice(&tail);
+        Ok(())
     }
 
     fn encode_within(
@@ -94,7 +141,11 @@ impl Slice {
     ) -> Encoded {
         let (head, tail) = surroundings(request, self.rows, blank)?;
         bytes.reserve(head.len() + self.bytes.len() + tail.len());
-        for part in [&head, &self.bytes, &tail] {
+        for part in [&head]
+            .into_iter()
+            .chain(&self.runs)
+            .chain([&self.bytes, &tail])
+        {
             bytes.extend_from_slice(part);
         }
         Ok(())
@@ -135,6 +186,29 @@ fn surroundings(
     Ok((head, tail))
 }
 
+/// The content of a [`Message::SliceResponses`].
+enum Resumption {
+    /// A response has turned out to be long. Its connection has been charged with so many bytes.
+    Begins(Request, Box<dyn Rows + Send>, usize),
+    /// For [`Rows::receive`].
+    Continues(Request, Box<dyn Any + Send>),
+}
+
+impl Resumption {
+    fn send(self, core: &Core, out: &mut Outbox<Message>) {
+        out.continue_later(core.id, Message::SliceResponses(Box::new(self)));
+    }
+}
+
+/// Charges the connection of a long response, and holds back its later requests.
+fn hold(core: &mut Core, request: &Request, bytes: usize) {
+    if let Some(connection) = core.connections.get_mut(request.connection) {
+        connection.hold_bytes(request.sequence, bytes);
+        // The response must not show a change that the client has requested after it.
+        connection.hold_back(request.sequence, State::Topics);
+    }
+}
+
 struct LongResponse {
     request: Request,
     rest: Box<dyn Rows>,
@@ -166,22 +240,20 @@ impl LongResponses {
         expected_bytes: usize,
         out: &mut Outbox<Message>,
     ) {
-        let Some(connection) = core.connections.get_mut(request.connection) else {
-            return;
-        };
-        connection.hold_bytes(request.sequence, expected_bytes);
-        // The response must not show a change that the client has requested after it.
-        connection.hold_back(request.sequence, State::Topics);
+        hold(core, &request, expected_bytes);
+        self.enqueue(request, rows, expected_bytes);
+        self.schedule(core, out);
+    }
 
+    fn enqueue(&mut self, request: Request, rows: Box<dyn Rows>, prepaid_bytes: usize) {
         self.line.push_back(LongResponse {
             request,
             rest: rows,
             encoded_rows: 0,
             pieces: Vec::new(),
-            prepaid_bytes: expected_bytes,
+            prepaid_bytes,
             awaits_replies: false,
         });
-        self.schedule(core, out);
     }
 
     fn schedule(&mut self, core: &Core, out: &mut Outbox<Message>) {
@@ -197,6 +269,8 @@ impl LongResponses {
         core: &mut Core,
         policies: &mut Policies,
         queries: &mut Queries,
+        coordinators: &mut Coordinators,
+        now: Now,
         out: &mut Outbox<Message>,
     ) {
         self.is_scheduled = false;
@@ -205,7 +279,17 @@ impl LongResponses {
 
         let response = &mut self.line[at];
         let parts = response.rest.next_queries(core, &response.request);
-        if parts.is_empty() {
+        let guards = &mut policies.guards;
+        let mut cx = HostContext {
+            now,
+            out,
+            core,
+            guards,
+            queries,
+        };
+        if response.rest.ask(coordinators, &mut cx, &response.request) {
+            response.awaits_replies = true;
+        } else if parts.is_empty() {
             self.advance(core, at, &[], out);
         } else {
             response.awaits_replies = true;
@@ -228,15 +312,43 @@ impl LongResponses {
         out: &mut Outbox<Message>,
     ) {
         self.forget_closed(core);
-        let slot = |it: &Request| (it.connection, it.sequence);
-        if let Some(at) = self
-            .line
-            .iter()
-            .position(|it| slot(&it.request) == slot(request))
-        {
+        if let Some(at) = self.position(request) {
             self.advance(core, at, replies, out);
             self.schedule(core, out);
         }
+    }
+
+    /// [`Message::SliceResponses`] has arrived.
+    pub fn resume(
+        &mut self,
+        core: &mut Core,
+        message: Box<dyn Any + Send>,
+        out: &mut Outbox<Message>,
+    ) {
+        self.forget_closed(core);
+        match *message.downcast().expect("long responses send it") {
+            Resumption::Begins(request, rows, bytes) => self.enqueue(request, rows, bytes),
+            Resumption::Continues(request, responses) => {
+                let Some(at) = self.position(&request) else {
+                    return;
+                };
+                let response = &mut self.line[at];
+                let bytes = response.rest.receive(core, &request, responses);
+
+                let unpaid = bytes.saturating_sub(response.prepaid_bytes);
+                response.prepaid_bytes += unpaid;
+                hold(core, &request, unpaid);
+                self.advance(core, at, &[], out);
+            }
+        }
+        self.schedule(core, out);
+    }
+
+    fn position(&self, request: &Request) -> Option<usize> {
+        let slot = |it: &Request| (it.connection, it.sequence);
+        self.line
+            .iter()
+            .position(|it| slot(&it.request) == slot(request))
     }
 
     /// Nobody pays for the response of a connection that has closed.
@@ -282,20 +394,17 @@ impl LongResponses {
 
 impl LongResponse {
     fn encode_slice(&mut self, core: &mut Core, replies: &[QueryResult]) -> Encoded {
-        let Slice { rows, mut bytes } = self.rest.encode_slice(core, &self.request, replies)?;
-        if rows == 0 {
-            return Ok(());
-        }
-        bytes.shrink_to_fit();
-
-        let prepaid = bytes.len().min(self.prepaid_bytes);
-        self.prepaid_bytes -= prepaid;
-        if let Some(connection) = core.connections.get_mut(self.request.connection) {
-            connection.hold_bytes(self.request.sequence, bytes.len() - prepaid);
-        }
-
+        let Slice { rows, runs, bytes } = self.rest.encode_slice(core, &self.request, replies)?;
         self.encoded_rows += rows;
-        self.pieces.push(SendPiece::Bytes(bytes));
+
+        for mut run in runs.into_iter().chain([bytes]).filter(|it| !it.is_empty()) {
+            let prepaid = run.len().min(self.prepaid_bytes);
+            self.prepaid_bytes -= prepaid;
+            hold(core, &self.request, run.len() - prepaid);
+
+            run.shrink_to_fit();
+            self.pieces.push(SendPiece::Bytes(run));
+        }
         Ok(())
     }
 

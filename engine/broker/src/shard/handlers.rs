@@ -35,6 +35,7 @@ mod elect_leaders;
 mod end_txn;
 mod fetch;
 mod find_coordinator;
+mod group_descriptions;
 mod group_members;
 mod heartbeat;
 mod init_producer_id;

@@ -18,8 +18,9 @@ use crate::consumer::streams::topology::{Role, Task};
 /// The epoch of a static member that has left and keeps its partitions.
 pub(super) const AWAY: i32 = -2;
 
+/// The topics that a member wants. Members of a group with equal subscriptions share one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Subscription {
+pub struct Subscription {
     pub topics: BTreeSet<String>,
     /// Empty for none.
     pub pattern: String,
@@ -47,7 +48,7 @@ pub(super) struct Profile {
 }
 
 impl Subscription {
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.pattern.len()
             + self
                 .topics

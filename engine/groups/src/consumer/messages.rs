@@ -1,7 +1,10 @@
 //! The requests and responses of KIP-848, free of API versions.
 
+use std::sync::Arc;
+
 use highwater_base::ErrorCode;
 
+use super::member::Subscription;
 use super::topics::Partitions;
 use crate::consumer::kind::GroupKind;
 use crate::consumer::streams::messages::{Process, StreamsAnswer, StreamsHeartbeat};
@@ -107,10 +110,9 @@ pub struct DescribedConsumer {
     pub epoch: i32,
     pub client_id: String,
     pub client_host: String,
-    pub topics: Vec<String>,
-    pub pattern: String,
-    pub assigned: Partitions,
-    pub target: Partitions,
+    pub subscription: Arc<Subscription>,
+    pub assigned: Arc<Partitions>,
+    pub target: Arc<Partitions>,
     pub is_classic: bool,
     pub process: Option<Box<Process>>,
 }

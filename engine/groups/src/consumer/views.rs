@@ -1,6 +1,7 @@
 //! What administrators and metrics see of a group.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use highwater_base::ErrorCode;
 use highwater_wire::pattern::Pattern;
@@ -97,19 +98,22 @@ impl Coordinator {
             None => return Err(ErrorCode::GroupIdNotFound.into()),
         };
         let members = group.members.iter().map(|(id, it)| {
-            let profile = it.profile.clone();
+            let profile = &it.profile;
+            let assigned = match it.held().eq(it.target.iter()) {
+                true => Arc::clone(&it.target),
+                false => Arc::new(it.held().copied().collect()),
+            };
             DescribedConsumer {
                 member: id.to_string(),
-                instance: profile.instance,
-                rack: profile.rack,
-                process: profile.process,
+                instance: profile.instance.clone(),
+                rack: profile.rack.clone(),
+                process: profile.process.clone(),
                 epoch: it.epoch,
-                client_id: profile.client_id,
-                client_host: profile.client_host,
-                topics: profile.subscription.topics.iter().cloned().collect(),
-                pattern: profile.subscription.pattern.clone(),
-                assigned: it.held().copied().collect(),
-                target: (*it.target).clone(),
+                client_id: profile.client_id.clone(),
+                client_host: profile.client_host.clone(),
+                subscription: Arc::clone(&profile.subscription),
+                assigned,
+                target: Arc::clone(&it.target),
                 is_classic: it.is_classic(),
             }
         });

@@ -83,8 +83,9 @@ fn list_error(world: &mut World) -> (ErrorCode, usize) {
         states,
         types,
         protocol_types,
+        after: None,
     }) {
-        GroupAnswer::List { error, groups } => (error, groups.len()),
+        GroupAnswer::List { error, groups, .. } => (error, groups.len()),
         other => panic!("not a list: {other:?}"),
     }
 }

@@ -475,9 +475,17 @@ fn partitions_that_load_or_are_elsewhere_have_an_error_each() {
         states: Vec::new(),
         types: Vec::new(),
         protocol_types: Vec::new(),
+        after: None,
     };
     let groups = Vec::new();
-    assert_eq!(world.answer_to(list), GroupAnswer::List { error, groups });
+    assert_eq!(
+        world.answer_to(list),
+        GroupAnswer::List {
+            error,
+            groups,
+            next: None
+        }
+    );
     world.restart();
     let (_, ticket) = world.start_join("one");
     let mut out = Vec::new();

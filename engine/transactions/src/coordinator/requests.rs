@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_base::account::Account;
-use highwater_base::coordinator::Ticket;
+use highwater_base::coordinator::{LIST_PAGE_KEYS, ListCursor, Ticket};
 use highwater_base::limits::TRANSACTIONAL_ID_BYTES_MAX;
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now};
@@ -79,11 +79,25 @@ impl Coordinator {
                 }
                 return;
             }
-            Request::List(filter) => {
-                let response = self.list(now, &filter).unwrap_or_else(Response::Rejected);
+            Request::List(filter, after) => {
+                let page = self.list(now, &filter, after.as_ref());
+                let response = page.unwrap_or_else(Response::Rejected);
                 return out.push(Output::Answer(ticket, response));
             }
         };
+        self.act(account, now, ticket, (id, action), is_confirmed, out);
+    }
+
+    /// A request that concerns one transactional id.
+    fn act(
+        &mut self,
+        account: Option<Account>,
+        now: Now,
+        ticket: Ticket,
+        (id, action): (Arc<str>, Action),
+        is_confirmed: bool,
+        out: &mut Vec<Output>,
+    ) {
         if let Err(code) = self.validate(&id, &action) {
             return out.push(Output::Answer(ticket, Response::Rejected(code)));
         }
@@ -283,19 +297,34 @@ impl Coordinator {
         }
     }
 
-    fn list(&self, now: Now, filter: &Filter) -> Result<Response, ErrorCode> {
+    fn list(
+        &self,
+        now: Now,
+        filter: &Filter,
+        after: Option<&ListCursor>,
+    ) -> Result<Response, ErrorCode> {
         self.partitions
             .values()
             .try_for_each(|it| it.phase.check_active())?;
-        let entries = self
-            .partitions
-            .values()
-            .flat_map(|it| it.entries.iter())
-            .filter(|(id, it)| filter.passes(now, id, &it.record));
-        Ok(Response::Listed(
-            entries
-                .map(|(id, it)| (Arc::clone(id), it.record.producer.id, it.record.state))
-                .collect(),
-        ))
+
+        let partitions = self.partitions.range(after.map_or(0, |it| it.partition)..);
+        let entries = partitions.flat_map(|(&index, partition)| {
+            let last = after.filter(|it| it.partition == index).map(|it| &*it.key);
+            let entries = partition.entries.entries_after(last);
+            entries.map(move |(id, entry)| (index, id, &entry.record))
+        });
+        let page = Vec::from_iter(entries.take(LIST_PAGE_KEYS));
+        let next = page
+            .get(LIST_PAGE_KEYS - 1)
+            .map(|&(partition, id, _)| ListCursor {
+                partition,
+                key: Arc::clone(id),
+            });
+
+        let ids = page
+            .into_iter()
+            .filter(|(_, id, record)| filter.passes(now, id, record))
+            .map(|(_, id, record)| (Arc::clone(id), record.producer.id, record.state));
+        Ok(Response::Listed(ids.collect(), next))
     }
 }

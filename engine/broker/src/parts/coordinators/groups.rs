@@ -4,6 +4,8 @@ pub mod ask;
 #[cfg(test)]
 mod damage_tests;
 #[cfg(test)]
+mod slice_tests;
+#[cfg(test)]
 pub(crate) mod tests;
 mod topic_access;
 
@@ -76,6 +78,10 @@ impl Coordinator for GroupCoordinator {
             matches!(request, GroupRequest::Share(_, it) if **it == ShareCommand::Describe);
         (describes || matches!(request, GroupRequest::FetchOffsets { .. }))
             .then(|| offsets_partition(request.group(), self.config().offsets_partitions))
+    }
+
+    fn ends_shared_wait(response: &GroupAnswer) -> bool {
+        matches!(response, GroupAnswer::Join(_) | GroupAnswer::Sync(_))
     }
 
     fn claim_of(request: &GroupRequest) -> Option<&Claim> {
@@ -236,6 +242,7 @@ fn refusal(request: &GroupRequest, error: ErrorCode) -> GroupAnswer {
         GroupRequest::List { .. } => GroupAnswer::List {
             error: ErrorCode::None,
             groups: Vec::new(),
+            next: None,
         },
         GroupRequest::Describe { group } => GroupAnswer::Describe(DescribedGroup {
             error: ErrorCode::None,

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use highwater_base::account::{Accounts, Resource};
+use highwater_base::coordinator::ListCursor;
 use highwater_base::partitioning::partition_of_key;
 use highwater_base::{ErrorCode, Now};
 use highwater_membership::version::ARCHIVE;
@@ -17,8 +18,8 @@ use highwater_ops::figures::transactions::{TopicTransactions, TransactionFigures
 use highwater_store::LogId;
 use highwater_transactions::call::Call;
 use highwater_transactions::{
-    Action, Config, Coordinator as TransactionCoordinator, EPOCH_MAX, Filter, Grant, Limits, Order,
-    Output, Record, Request, Response, STATE_TOPIC, State,
+    Action, Config, Coordinator as TransactionCoordinator, EPOCH_MAX, Filter, Grant, Limits,
+    ListedId, Order, Output, Record, Request, Response, STATE_TOPIC,
 };
 
 use crate::base::client_state;
@@ -84,7 +85,7 @@ impl Coordinator for TransactionCoordinator {
     fn key_of(request: &Request) -> &str {
         match request {
             Request::One { id, .. } => id,
-            Request::List(_) | Request::Inquire { .. } => "",
+            Request::List(..) | Request::Inquire { .. } => "",
         }
     }
 
@@ -102,7 +103,7 @@ impl Coordinator for TransactionCoordinator {
             Request::One {
                 id, is_confirmed, ..
             } => is_confirmed.then(|| partition_of_key(id, self.config.partitions)),
-            Request::List(_) => None,
+            Request::List(..) => None,
         }
     }
 
@@ -245,9 +246,10 @@ asks! { TransactionCoordinator;
     Describe(id: String) = Request::new(&id, Action::Describe), Result<Box<Record>, ErrorCode> {
         Response::Described(it) => Ok(it), Response::Rejected(it) => Err(it)
     }
-    List(filter: Arc<Filter>) = Request::List(filter), Result<Vec<(Arc<str>, i64, State)>, ErrorCode> {
-        Response::Listed(it) => Ok(it), Response::Rejected(it) => Err(it)
-    }
+    List(filter: Arc<Filter>, after: Option<ListCursor>) = Request::List(filter, after),
+        Result<(Vec<ListedId>, Option<ListCursor>), ErrorCode> {
+            Response::Listed(ids, next) => Ok((ids, next)), Response::Rejected(it) => Err(it)
+        }
 }
 
 /// The leader epoch of a partition's last unclean election.

@@ -1,10 +1,11 @@
 //! A response that lists topics, with the reply to one query for each of their partitions.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::EncodeError;
+use highwater_wire::array::UnreadArray;
 
 use super::{Rows, Slice};
 use crate::base::message::QueryResult;
@@ -12,17 +13,24 @@ use crate::base::request::Request;
 use crate::core::access::Permit;
 use crate::core::gather::Finish;
 use crate::core::{Core, Encoded};
-use crate::parts::query::TopicQuery;
+use crate::parts::query::{QUERIES_MAX, TopicQuery};
 
 /// The topics and partitions of one slice.
 const SLICE_ENTRIES: usize = 512;
+/// The bytes of a request that one slice reads.
+const READ_BYTES: usize = 16 << 10;
+/// Its partitions take about this multiple of their size in the request.
+const DECODED_FACTOR: usize = 4;
 /// The memory of a topic or a partition, until it is encoded and afterwards.
 const ENTRY_BYTES: usize = 64;
 
 /// A partition in the request of one API, and the layout of that API's response.
-pub trait QueriedPartition: 'static {
+pub trait QueriedPartition: Sized + 'static {
     /// Whether a topic has a row even if none of its partitions has one.
     const LISTS_EMPTY_TOPICS: bool;
+
+    /// Applies the rules for a whole request, when all its topics have been read.
+    fn check(topics: &mut Vec<QueriedTopic<Self>>);
 
     fn query(&self, topic: Result<Permit<TopicId>, ErrorCode>) -> TopicQuery;
 
@@ -44,9 +52,49 @@ pub trait QueriedPartition: 'static {
 /// A topic's name and its partitions, in the order of the response.
 pub type QueriedTopic<P> = (Arc<str>, Vec<P>);
 
+type ReadTopic<P> = Box<dyn Fn(&Core, &mut UnreadArray) -> Option<QueriedTopic<P>>>;
+
+/// All partitions if they are more than one request may query, and otherwise none.
+pub fn excessive<P>(topics: &mut [QueriedTopic<P>]) -> impl Iterator<Item = &mut P> {
+    let count: usize = topics.iter().map(|(_, partitions)| partitions.len()).sum();
+    let all = topics.iter_mut().flat_map(|(_, partitions)| partitions);
+    all.take_while(move |_| count > QUERIES_MAX)
+}
+
+/// Calls `keeps` for each mention of a partition that is repeated, with whether it is the first.
+/// This runs in one turn, so it sorts: a set of all partitions takes much longer.
+pub fn retain_repeated<P>(
+    topics: &mut [QueriedTopic<P>],
+    number_of: impl Fn(&P) -> i32,
+    keeps: impl Fn(&mut P, bool) -> bool,
+) {
+    let mut by_name = Vec::from_iter(topics);
+    by_name.sort_by(|one, other| one.0.cmp(&other.0));
+
+    let mut numbers = Vec::new();
+    for mentions in by_name.chunk_by_mut(|one, other| one.0 == other.0) {
+        numbers.clear();
+        for (_, partitions) in mentions.iter() {
+            numbers.extend(partitions.iter().map(&number_of));
+        }
+        numbers.sort_unstable();
+
+        let repeated = numbers.windows(2).filter(|pair| pair[0] == pair[1]);
+        let mut is_first = BTreeMap::from_iter(repeated.map(|pair| (pair[0], true)));
+        for (_, partitions) in mentions {
+            partitions.retain_mut(|partition| {
+                let is_first = is_first.get_mut(&number_of(partition));
+                is_first.is_none_or(|it| keeps(partition, std::mem::take(it)))
+            });
+        }
+    }
+}
+
 /// The topics of a response that are not completely encoded.
 pub struct PartitionRows<P> {
     topics: VecDeque<QueriedTopic<P>>,
+    /// The rest of the request. No partition is queried until it has been read and checked.
+    unread: Option<(UnreadArray, ReadTopic<P>)>,
     /// How many partitions of the first topic are done, and their rows.
     done: usize,
     rows: Slice,
@@ -60,6 +108,7 @@ impl<P: QueriedPartition> PartitionRows<P> {
     pub fn new(topics: Vec<QueriedTopic<P>>) -> Self {
         PartitionRows {
             topics: topics.into(),
+            unread: None,
             done: 0,
             rows: Slice::default(),
             permit: Err(ErrorCode::UnknownTopicOrPartition),
@@ -67,8 +116,45 @@ impl<P: QueriedPartition> PartitionRows<P> {
         }
     }
 
+    /// The rows for the topics of a request. `read` takes the next topic, or returns `None` at the end.
+    pub fn requested(
+        core: &Core,
+        topics: UnreadArray,
+        read: impl Fn(&Core, &mut UnreadArray) -> Option<QueriedTopic<P>> + 'static,
+    ) -> Self {
+        let is_short = topics.bytes() < READ_BYTES;
+        let mut rows = PartitionRows::new(Vec::new());
+        rows.unread = Some((topics, Box::new(read)));
+        if is_short {
+            rows.read_slice(core);
+        }
+        rows
+    }
+
+    fn read_slice(&mut self, core: &Core) {
+        let Some((unread, read)) = &mut self.unread else {
+            return;
+        };
+        let before = unread.bytes();
+        while let Some(topic) = read(core, unread) {
+            self.topics.push_back(topic);
+            if before - unread.bytes() >= READ_BYTES {
+                return;
+            }
+        }
+
+        let mut topics = Vec::from(std::mem::take(&mut self.topics));
+        P::check(&mut topics);
+        self.topics = topics.into();
+        self.unread = None;
+    }
+
     /// The expected memory of the response, if it takes more than one slice.
     pub fn long_bytes(&self) -> Option<usize> {
+        if let Some((unread, _)) = &self.unread {
+            return Some(unread.len() * ENTRY_BYTES + unread.bytes() * DECODED_FACTOR);
+        }
+
         let entries: usize = self
             .topics
             .iter()
@@ -93,6 +179,10 @@ impl<P: QueriedPartition> PartitionRows<P> {
 
 impl<P: QueriedPartition> Rows for PartitionRows<P> {
     fn next_queries(&mut self, core: &Core, request: &Request) -> Vec<TopicQuery> {
+        if self.unread.is_some() {
+            return Vec::new();
+        }
+
         let mut queries = Vec::new();
         let mut from = self.done;
         for (name, partitions) in &self.topics {
@@ -114,10 +204,12 @@ impl<P: QueriedPartition> Rows for PartitionRows<P> {
 
     fn encode_slice(
         &mut self,
-        _: &Core,
+        core: &Core,
         request: &Request,
         replies: &[QueryResult],
     ) -> Result<Slice, EncodeError> {
+        self.read_slice(core);
+
         let mut slice = Slice::default();
         let mut replies = replies.iter();
         for count in self.queried.drain(..) {
@@ -133,7 +225,7 @@ impl<P: QueriedPartition> Rows for PartitionRows<P> {
 
             let rows = std::mem::take(&mut self.rows);
             if rows.rows > 0 || P::LISTS_EMPTY_TOPICS {
-                slice.push_around(request, &rows, |count, bytes| {
+                slice.push_around(request, rows, |count, bytes| {
                     P::encode_topic(request, name, count, bytes)
                 })?;
             }
@@ -144,7 +236,7 @@ impl<P: QueriedPartition> Rows for PartitionRows<P> {
     }
 
     fn is_empty(&self) -> bool {
-        self.topics.is_empty()
+        self.topics.is_empty() && self.unread.is_none()
     }
 
     fn encode_blank(

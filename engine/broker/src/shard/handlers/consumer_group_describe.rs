@@ -2,61 +2,77 @@
 
 use bumpalo::Bump;
 use highwater_groups::{DescribedConsumer, GroupKind};
-use highwater_security::acl::ResourceType;
+use highwater_wire::Array;
 use highwater_wire::consumer_group_describe as wire;
 
-use super::authorized_operations::if_requested;
-use super::group_members::{describe_each, described, visible};
+use super::group_descriptions::{GroupRow, Layout, describe_each};
+use super::group_members::visible;
 use super::{Handled, list};
-use crate::base::request::Arrived;
+use crate::base::request::{Arrived, Request};
 use crate::core::access::Access;
-use crate::core::{Encoded, Respond};
+use crate::core::{Core, Encoded};
 use crate::parts::context::Context;
-use crate::parts::coordinators::groups::ask;
-use crate::parts::host::requests::Responses;
+use crate::parts::long_responses::{Slice, encode_row};
 use crate::shard::Owners;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(wire::ConsumerGroupDescribeRequest::parse)?;
-    describe_each(cx, arrived, decoded.group_ids, GroupKind::Consumer, encode)
+    let includes_operations = decoded.include_authorized_operations;
+    describe_each::<ConsumerGroups>(cx, arrived, decoded.group_ids, includes_operations)
 }
 
-fn encode(to: Respond<'_>, replies: &Responses<ask::DescribeConsumers>) -> Encoded {
-    let decoded = to.held.decode(wire::ConsumerGroupDescribeRequest::parse);
-    let access = to.core.access(&to.held.request);
-    let arena = &Bump::new();
-    let groups =
-        described(access, decoded.group_ids, replies).map(|(group_id, result)| match result {
+struct ConsumerGroups;
+
+impl Layout for ConsumerGroups {
+    const KIND: GroupKind = GroupKind::Consumer;
+
+    fn encode_member(
+        core: &Core,
+        request: &Request,
+        _: &GroupRow,
+        described: &DescribedConsumer,
+        members: &mut Slice,
+    ) -> Encoded {
+        let access = core.access(request);
+        members.push(request, &member(access, &Bump::new(), described))
+    }
+
+    fn encode_group(
+        request: &Request,
+        row: &GroupRow,
+        count: usize,
+        bytes: &mut Vec<u8>,
+    ) -> Encoded {
+        let members = vec![wire::Member::default(); count];
+        let group = match &row.group {
             Ok(group) => wire::DescribedGroup {
-                group_id,
+                group_id: &row.id,
                 group_state: group.state,
                 group_epoch: group.epoch,
                 assignment_epoch: group.assignment_epoch,
                 assignor_name: group.assignor,
-                members: list(
-                    arena,
-                    group.members.iter().map(|it| member(access, arena, it)),
-                ),
-                authorized_operations: if_requested(
-                    decoded.include_authorized_operations,
-                    access,
-                    ResourceType::Group,
-                    group_id,
-                ),
+                members: Array::from(&members),
+                authorized_operations: row.authorized_operations,
                 ..Default::default()
             },
-            Err((code, message)) => wire::DescribedGroup {
-                group_id,
-                error_code: code.code(),
-                error_message: Some(message),
+            Err(rejection) => wire::DescribedGroup {
+                group_id: &row.id,
+                error_code: rejection.code.code(),
+                error_message: Some(&rejection.message),
                 ..Default::default()
             },
-        });
-    let response = wire::ConsumerGroupDescribeResponse {
-        groups: list(arena, groups),
-        ..Default::default()
-    };
-    response.encode(to.version, to.bytes)
+        };
+        encode_row(request, &group, bytes)
+    }
+
+    fn encode_response(request: &Request, count: usize, bytes: &mut Vec<u8>) -> Encoded {
+        let rows = vec![wire::DescribedGroup::default(); count];
+        let response = wire::ConsumerGroupDescribeResponse {
+            groups: Array::from(&rows),
+            ..Default::default()
+        };
+        response.encode(request.version, bytes)
+    }
 }
 
 fn member<'a>(access: Access<'a>, arena: &'a Bump, it: &'a DescribedConsumer) -> wire::Member<'a> {
@@ -78,11 +94,11 @@ fn member<'a>(access: Access<'a>, arena: &'a Bump, it: &'a DescribedConsumer) ->
         member_epoch: it.epoch,
         client_id: &it.client_id,
         client_host: &it.client_host,
-        subscribed_topic_names: list(arena, it.topics.iter().map(String::as_str)),
+        subscribed_topic_names: list(arena, it.subscription.topics.iter().map(String::as_str)),
         assignment: assignment(&it.assigned),
         target_assignment: assignment(&it.target),
         instance_id: it.instance.as_deref(),
-        subscribed_topic_regex: Some(&it.pattern),
+        subscribed_topic_regex: Some(&it.subscription.pattern),
         member_type: i8::from(!it.is_classic),
     }
 }

@@ -8,15 +8,15 @@
 //! In direct mode each broker answers for the partitions it leads, so that a client that adds up all
 //! brokers counts each once.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::Array;
+use highwater_wire::array::UnreadArray;
 use highwater_wire::describe_log_dirs::{
-    DescribeLogDirsCompaction, DescribeLogDirsHole, DescribeLogDirsPartition,
-    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTier,
-    DescribeLogDirsTopic,
+    DescribableLogDirTopic, DescribeLogDirsCompaction, DescribeLogDirsHole,
+    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    DescribeLogDirsResult, DescribeLogDirsTier, DescribeLogDirsTopic,
 };
 
 use super::{Context, Encoded, Handled, Owners};
@@ -25,7 +25,7 @@ use crate::base::partition_table::{Owner, TopicEntry};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::access::Permit;
-use crate::parts::long_responses::partitions::{QueriedPartition, QueriedTopic};
+use crate::parts::long_responses::partitions::{PartitionRows, QueriedPartition, QueriedTopic};
 use crate::parts::long_responses::{Slice, encode_row};
 use crate::parts::query::TopicQuery;
 
@@ -37,63 +37,66 @@ struct DescribedLog(i32);
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeLogDirsRequest::parse)?;
-    let topics = wanted(cx.core, &decoded);
-    cx.query_partitions(arrived.request, topics);
+    let rows = match decoded.topics {
+        Some(named) => PartitionRows::requested(cx.core, UnreadArray::of(named), read_topic),
+        None => PartitionRows::new(all_topics(cx.core)),
+    };
+    cx.query_partitions(arrived.request, rows);
     Ok(())
 }
 
-/// The partitions to describe, each once and in order.
-fn wanted(core: &Core, decoded: &DescribeLogDirsRequest<'_>) -> Vec<QueriedTopic<DescribedLog>> {
-    let Some(named) = decoded.topics else {
-        let all = core
-            .image
-            .topics_by_name()
-            .filter_map(|it| core.table.by_id(it.id));
-        return all
-            .filter_map(|it| of_this_broker(core, it, 0..it.partitions() as i32))
-            .collect();
-    };
+fn all_topics(core: &Core) -> Vec<QueriedTopic<DescribedLog>> {
+    let all = core
+        .image
+        .topics_by_name()
+        .filter_map(|it| core.table.by_id(it.id));
+    all.filter_map(|it| of_this_broker(core, it, 0..it.partitions() as i32))
+        .collect()
+}
 
-    let mut by_name = BTreeMap::new();
-    for requested in named {
-        if let Some(topic) = core.table.by_name(requested.topic) {
-            let (_, partitions) = by_name
-                .entry(requested.topic)
-                .or_insert((topic, Vec::new()));
-            partitions.extend(
-                requested
-                    .partitions
-                    .iter()
-                    .filter(|it| topic.has_partition(*it)),
-            );
-        }
-    }
-    let topics = by_name.into_values().filter_map(|(topic, mut partitions)| {
-        partitions.sort_unstable();
-        partitions.dedup();
-        of_this_broker(core, topic, partitions.into_iter())
-    });
-    topics.collect()
+/// A topic without logs here has neither a name nor partitions, and gets no row.
+fn read_topic(core: &Core, topics: &mut UnreadArray) -> Option<QueriedTopic<DescribedLog>> {
+    let requested: DescribableLogDirTopic<'_> = topics.pop()?;
+    let topic = core.table.by_name(requested.topic);
+    let logs = topic.and_then(|it| of_this_broker(core, it, requested.partitions.iter()));
+    Some(logs.unwrap_or_default())
 }
 
 /// Those of these partitions for which the broker that got the request answers, if there are any.
 fn of_this_broker(
     core: &Core,
     topic: &TopicEntry,
-    partitions: impl ExactSizeIterator<Item = i32>,
+    partitions: impl Iterator<Item = i32>,
 ) -> Option<QueriedTopic<DescribedLog>> {
     let is_here = |partition: &i32| match topic.owner(*partition, core.cores) {
         Some(Owner::Here(_) | Owner::Offline) => true,
         Some(Owner::Elsewhere(owner)) => core.node.broker_of(owner) == core.node.broker_of(core.id),
         Some(Owner::OtherNode) | None => false,
     };
-    let mut logs = Vec::with_capacity(partitions.len());
+    let mut logs = Vec::with_capacity(partitions.size_hint().0);
     logs.extend(partitions.filter(is_here).map(DescribedLog));
     (!logs.is_empty()).then(|| (Arc::clone(&topic.name), logs))
 }
 
 impl QueriedPartition for DescribedLog {
     const LISTS_EMPTY_TOPICS: bool = false;
+
+    /// Each partition is described once, and in order.
+    fn check(topics: &mut Vec<QueriedTopic<Self>>) {
+        topics.retain(|(_, logs)| !logs.is_empty());
+        topics.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        topics.dedup_by(|(name, logs), (kept_name, kept_logs)| {
+            if name == kept_name {
+                kept_logs.append(logs);
+            }
+            logs.is_empty()
+        });
+
+        for (_, logs) in topics {
+            logs.sort_unstable_by_key(|it| it.0);
+            logs.dedup_by_key(|it| it.0);
+        }
+    }
 
     fn query(&self, topic: Result<Permit<TopicId>, ErrorCode>) -> TopicQuery {
         (topic, self.0, Query::LogSize)

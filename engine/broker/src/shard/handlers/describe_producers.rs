@@ -1,18 +1,29 @@
 //! DescribeProducers (key 61): the producers that a replica remembers, and their open transactions.
 
-use std::collections::BTreeSet;
-
-use highwater_base::ErrorCode;
+use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::Array;
+use highwater_wire::array::UnreadArray;
 use highwater_wire::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
-    TopicResponse,
+    TopicRequest, TopicResponse,
 };
 
-use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
+use super::{Context, Encoded, Handled, Owners, check_entries};
 use crate::base::message::{Query, QueryResult};
-use crate::base::request::Arrived;
-use crate::core::gather::Replies;
+use crate::base::request::{Arrived, Request};
+use crate::core::Core;
+use crate::core::access::Permit;
+use crate::parts::long_responses::partitions::{
+    PartitionRows, QueriedPartition, QueriedTopic, excessive, retain_repeated,
+};
+use crate::parts::long_responses::{Slice, encode_row};
+use crate::parts::query::TopicQuery;
+
+struct RequestedProducers {
+    partition: i32,
+    /// Why the partition is not queried.
+    error: Option<ErrorCode>,
+}
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeProducersRequest::parse)?;
@@ -22,57 +33,69 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             .iter()
             .map(|it| 1 + it.partition_indexes.len()),
     )?;
-    let (mut queries, mut seen) = (Vec::new(), BTreeSet::new());
-    for topic in decoded.topics {
-        for partition in topic.partition_indexes {
-            // Repetitions would multiply the response.
-            let id = if seen.insert((topic.name, partition)) {
-                cx.core.access(&arrived.request).topic_id(topic.name)
-            } else {
-                Err(ErrorCode::InvalidRequest)
-            };
-            queries.push((id, partition, Query::Producers));
-        }
-    }
-    cx.query(arrived.hold(), encode, queries);
+
+    let rows = PartitionRows::requested(cx.core, UnreadArray::of(decoded.topics), |_, topics| {
+        let topic: TopicRequest<'_> = topics.pop()?;
+        let numbers = topic.partition_indexes.iter();
+        let partitions = numbers.map(|partition| RequestedProducers {
+            partition,
+            error: None,
+        });
+        Some((topic.name.into(), partitions.collect()))
+    });
+    cx.query_partitions(arrived.request, rows);
     Ok(())
 }
 
-fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
-    let decoded = to.held.decode(DescribeProducersRequest::parse);
-    let results = Vec::from_iter(replies.iter().map(states_of));
-    let mut results = results.iter();
-    let rows: Vec<Vec<_>> = decoded
-        .topics
-        .iter()
-        .map(|topic| {
-            topic
-                .partition_indexes
-                .iter()
-                .zip(&mut results)
-                .map(|(partition_index, (code, states))| PartitionResponse {
-                    partition_index,
-                    error_code: code.code(),
-                    error_message: None,
-                    active_producers: states.into(),
-                })
-                .collect()
-        })
-        .collect();
-    let topics: Vec<_> = decoded
-        .topics
-        .iter()
-        .zip(&rows)
-        .map(|(it, rows)| TopicResponse {
-            name: it.name,
-            partitions: rows.into(),
-        })
-        .collect();
-    let response = DescribeProducersResponse {
-        topics: Array::from(&topics),
-        ..Default::default()
-    };
-    response.encode(to.version, to.bytes)
+impl QueriedPartition for RequestedProducers {
+    const LISTS_EMPTY_TOPICS: bool = true;
+
+    fn check(topics: &mut Vec<QueriedTopic<Self>>) {
+        // Repetitions would multiply the response.
+        let reject = |requested: &mut Self, is_first: bool| {
+            requested.error = (!is_first).then_some(ErrorCode::InvalidRequest);
+            true
+        };
+        retain_repeated(topics, |it| it.partition, reject);
+        excessive(topics).for_each(|it| it.error = Some(ErrorCode::InvalidRequest));
+    }
+
+    fn query(&self, topic: Result<Permit<TopicId>, ErrorCode>) -> TopicQuery {
+        (
+            self.error.map_or(topic, Err),
+            self.partition,
+            Query::Producers,
+        )
+    }
+
+    fn encode(&self, request: &Request, reply: &QueryResult, rows: &mut Slice) -> Encoded {
+        let (code, states) = states_of(reply);
+        let row = PartitionResponse {
+            partition_index: self.partition,
+            error_code: code.code(),
+            error_message: None,
+            active_producers: Array::from(&states),
+        };
+        rows.push(request, &row)
+    }
+
+    fn encode_topic(request: &Request, name: &str, count: usize, bytes: &mut Vec<u8>) -> Encoded {
+        let partitions = vec![PartitionResponse::default(); count];
+        let topic = TopicResponse {
+            name,
+            partitions: Array::from(&partitions),
+        };
+        encode_row(request, &topic, bytes)
+    }
+
+    fn encode_response(_: &Core, request: &Request, count: usize, bytes: &mut Vec<u8>) -> Encoded {
+        let topics = vec![TopicResponse::default(); count];
+        let response = DescribeProducersResponse {
+            topics: Array::from(&topics),
+            ..Default::default()
+        };
+        response.encode(request.version, bytes)
+    }
 }
 
 fn states_of(result: &QueryResult) -> (ErrorCode, Vec<ProducerState>) {

@@ -11,22 +11,29 @@ use highwater_meta::change::{Change, ChangeOutcome};
 use highwater_meta::image::Topic;
 use highwater_meta::internal_topics;
 use highwater_meta::internal_topics::InternalTopic;
-use highwater_wire::Array;
+use highwater_wire::array::UnreadArray;
 use highwater_wire::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
+use highwater_wire::{Array, EncodeError};
 
 use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
 use crate::base::identity::AdvertisedBroker;
+use crate::base::message::QueryResult;
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::access::Access;
+use crate::parts::long_responses::{Rows, Slice};
 
 /// Key types: transactional ids (KIP-98), share groups (KIP-932).
 const KEY_TRANSACTION: i8 = 1;
 const KEY_SHARE: i8 = 2;
 /// First version that names its keys in a list (KIP-699).
 const KEYS_FROM: i16 = 4;
+/// The keys of one slice.
+const SLICE_KEYS: usize = 512;
+/// The size of a row beside its key.
+const ROW_BYTES: usize = 64;
 
 const TRANSACTION_MESSAGE: &str =
     "transactions need cluster version 4; update all nodes and run `highwater cluster upgrade`";
@@ -76,10 +83,63 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         );
         return Ok(());
     }
+
+    if decoded.coordinator_keys.len() > SLICE_KEYS {
+        let keys = UnreadArray::of(decoded.coordinator_keys);
+        let (key_type, bytes) = (decoded.key_type, keys.bytes() + keys.len() * ROW_BYTES);
+        let rows = Box::new(ManyKeys { key_type, keys });
+        cx.long_responses
+            .begin(cx.core, request, rows, bytes, cx.out);
+        return Ok(());
+    }
     cx.core.respond(&request, cx.out, |core, bytes| {
         encode(core, &request, &decoded, bytes)
     });
     Ok(())
+}
+
+/// The keys of a long response that have no rows yet.
+struct ManyKeys {
+    key_type: i8,
+    keys: UnreadArray,
+}
+
+impl Rows for ManyKeys {
+    fn encode_slice(
+        &mut self,
+        core: &Core,
+        request: &Request,
+        _: &[QueryResult],
+    ) -> Result<Slice, EncodeError> {
+        let brokers = core.on_listener(request, core.brokers());
+        let mut slice = Slice::default();
+        while slice.rows() < SLICE_KEYS
+            && let Some(key) = self.keys.pop()
+        {
+            let row = coordinator_of(core, core.access(request), self.key_type, key, &brokers);
+            slice.push(request, &row)?;
+        }
+        Ok(slice)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    fn encode_blank(
+        &self,
+        _: &Core,
+        request: &Request,
+        count: usize,
+        bytes: &mut Vec<u8>,
+    ) -> Encoded {
+        let rows = vec![Coordinator::default(); count];
+        let response = FindCoordinatorResponse {
+            coordinators: Array::from(&rows),
+            ..Default::default()
+        };
+        response.encode(request.version, bytes)
+    }
 }
 
 /// The topic exists now, or could not be created: the rows say so.

@@ -1,19 +1,16 @@
 //! What the heartbeats and descriptions of consumer, share and Streams groups have in common.
 
-use std::collections::BTreeSet;
-
 use bumpalo::Bump;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_groups::{
-    ConsumerHeartbeat, ConsumerHeartbeatAnswer, DescribedConsumerGroup, GroupKind, ManagedTopic,
-    Partitions, Rejection, Topology, by_topic,
+    ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupKind, ManagedTopic, Partitions, Rejection,
+    by_topic,
 };
 use highwater_meta::change::{Change, NewTopic};
 use highwater_meta::config::group::DEAD_LETTER_TOPIC;
 use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::Array;
 
-use super::{Handled, check_entries};
 use crate::base::message::Message;
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::access::Access;
@@ -21,7 +18,7 @@ use crate::core::gather::Finish;
 use crate::core::{Core, Encoder};
 use crate::parts::context::Context;
 use crate::parts::coordinators::groups::ask;
-use crate::parts::host::requests::{ClientRequest, Responses};
+use crate::parts::host::requests::ClientRequest;
 
 /// Messages repeat parts of the request.
 const MESSAGE_BYTES_MAX: usize = 1024;
@@ -173,52 +170,4 @@ pub(super) fn visible<'a>(
             name.is_none_or(|it| access.sees(ResourceType::Topic, it))
                 .then(|| (id, name, super::list(arena, numbers)))
         })
-}
-
-/// Asks for each group once.
-pub(super) fn describe_each<'a>(
-    cx: &mut Context<'_>,
-    arrived: &Arrived<'_>,
-    ids: Array<'a, &'a str>,
-    kind: GroupKind,
-    encode: Encoder<Responses<ask::DescribeConsumers>>,
-) -> Handled {
-    check_entries([ids.len()])?;
-    let parts = BTreeSet::from_iter(ids)
-        .into_iter()
-        .map(|id| ask::DescribeConsumers(id.to_owned(), kind));
-    cx.ask(ClientRequest::new(arrived.hold(), encode), parts);
-    Ok(())
-}
-
-/// The results of [`describe_each`], as far as the client may see them.
-pub(super) fn described<'a>(
-    access: Access<'a>,
-    ids: Array<'a, &'a str>,
-    replies: &'a Responses<ask::DescribeConsumers>,
-) -> impl Iterator<
-    Item = (
-        &'a str,
-        Result<&'a DescribedConsumerGroup, (ErrorCode, &'a str)>,
-    ),
-> {
-    let results = replies.iter().map(move |result| {
-        let group = result.as_ref().map_err(|it| (it.code, &it.message[..]))?;
-        let subscribed = group
-            .members
-            .iter()
-            .flat_map(|it| &it.topics)
-            .map(String::as_str);
-        if subscribed
-            .chain(group.topology.iter().flat_map(Topology::topics))
-            .all(|it| access.sees(ResourceType::Topic, it))
-        {
-            return Ok(group);
-        }
-        Err((
-            ErrorCode::TopicAuthorizationFailed,
-            "the group reads a topic that you may not describe",
-        ))
-    });
-    BTreeSet::from_iter(ids).into_iter().zip(results)
 }

@@ -1,12 +1,12 @@
 //! ListOffsets (key 2): earliest, latest, by timestamp, by largest timestamp.
 
-use std::collections::BTreeMap;
-
 use highwater_base::transaction::Isolation;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::Array;
+use highwater_wire::array::UnreadArray;
 use highwater_wire::list_offsets::{
-    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopicResponse,
+    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+    ListOffsetsTopicResponse,
 };
 
 use super::{Context, Encoded, Handled, Owners, as_code};
@@ -14,9 +14,11 @@ use crate::base::message::{Query, QueryResult};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::access::Permit;
-use crate::parts::long_responses::partitions::{QueriedPartition, QueriedTopic};
+use crate::parts::long_responses::partitions::{
+    PartitionRows, QueriedPartition, QueriedTopic, excessive, retain_repeated,
+};
 use crate::parts::long_responses::{Slice, encode_row};
-use crate::parts::query::{self, QUERIES_MAX, TopicQuery};
+use crate::parts::query::{self, TopicQuery};
 
 /// First version that knows OFFSET_NOT_AVAILABLE; to clients before it there is no leader yet (KIP-207).
 const OFFSET_NOT_AVAILABLE_FROM: i16 = 5;
@@ -43,60 +45,39 @@ struct RequestedOffset {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListOffsetsRequest::parse)?;
-    let mut topics: Vec<QueriedTopic<_>> = Vec::with_capacity(decoded.topics.len());
-    let mut count = 0;
-    for topic in decoded.topics.iter() {
+    let request = arrived.request;
+    let isolation = Isolation::from_code(decoded.isolation_level);
+
+    let topics = UnreadArray::of(decoded.topics);
+    let rows = PartitionRows::requested(cx.core, topics, move |_, topics| {
+        let topic: ListOffsetsTopic<'_> = topics.pop()?;
         let partitions = topic.partitions.iter().map(|requested| RequestedOffset {
             partition: requested.partition_index,
             timestamp: requested.timestamp,
             leader_epoch: requested.current_leader_epoch,
-            isolation: Isolation::from_code(decoded.isolation_level),
-            error: (arrived.request.version < first_version_with(requested.timestamp))
+            isolation,
+            error: (request.version < first_version_with(requested.timestamp))
                 .then_some(ErrorCode::UnsupportedVersion),
         });
-        topics.push((topic.name.into(), partitions.collect()));
-        count += topic.partitions.len();
-    }
-
-    reject_repeated(&mut topics);
-    if count > QUERIES_MAX {
-        let all = topics.iter_mut().flat_map(|(_, partitions)| partitions);
-        all.for_each(|it| it.error = Some(ErrorCode::InvalidRequest));
-    }
-    cx.query_partitions(arrived.request, topics);
+        Some((topic.name.into(), partitions.collect()))
+    });
+    cx.query_partitions(request, rows);
     Ok(())
-}
-
-/// A partition that is named more than once gets one row with an error, as in Kafka: which mention was
-/// meant is not known. This runs in one turn, so it sorts: a set of all partitions takes much longer.
-fn reject_repeated(topics: &mut [QueriedTopic<RequestedOffset>]) {
-    let mut by_name = Vec::from_iter(topics);
-    by_name.sort_by(|one, other| one.0.cmp(&other.0));
-
-    let mut numbers = Vec::new();
-    for mentions in by_name.chunk_by_mut(|one, other| one.0 == other.0) {
-        numbers.clear();
-        for (_, partitions) in mentions.iter() {
-            numbers.extend(partitions.iter().map(|it| it.partition));
-        }
-        numbers.sort_unstable();
-
-        let repeated = numbers.windows(2).filter(|pair| pair[0] == pair[1]);
-        let mut has_row = BTreeMap::from_iter(repeated.map(|pair| (pair[0], false)));
-        for (_, partitions) in mentions {
-            partitions.retain_mut(|requested| {
-                let Some(has_row) = has_row.get_mut(&requested.partition) else {
-                    return true;
-                };
-                requested.error = Some(ErrorCode::InvalidRequest);
-                !std::mem::replace(has_row, true)
-            });
-        }
-    }
 }
 
 impl QueriedPartition for RequestedOffset {
     const LISTS_EMPTY_TOPICS: bool = true;
+
+    fn check(topics: &mut Vec<QueriedTopic<Self>>) {
+        excessive(topics).for_each(|it| it.error = Some(ErrorCode::InvalidRequest));
+
+        // A repeated partition gets one row with an error, as in Kafka: which mention was meant is unknown.
+        let reject = |requested: &mut Self, is_first| {
+            requested.error = Some(ErrorCode::InvalidRequest);
+            is_first
+        };
+        retain_repeated(topics, |it| it.partition, reject);
+    }
 
     fn query(&self, topic: Result<Permit<TopicId>, ErrorCode>) -> TopicQuery {
         let query = Query::ListOffset {

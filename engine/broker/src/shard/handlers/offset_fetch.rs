@@ -5,21 +5,24 @@ use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, TopicId};
-use highwater_groups::{CommittedOffset, FetchedOffset, GroupOffsets};
+use highwater_groups::{CommittedOffset, FetchedOffset};
 use highwater_security::acl::ResourceType;
 use highwater_wire::Array;
+use highwater_wire::array::UnreadArray;
 use highwater_wire::offset_fetch::{
-    OffsetFetchRequest, OffsetFetchResponse, OffsetFetchResponseGroup,
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse, OffsetFetchResponseGroup,
     OffsetFetchResponsePartition, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 };
 
 use super::offset_commit::TOPIC_ID_FROM;
-use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, REQUEST_ENTRIES_MAX, as_code, check_entries};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
+use crate::core::access::Access;
 use crate::parts::coordinators::groups::ask;
-use crate::parts::host::requests::{ClientRequest, Responses};
+use crate::parts::long_responses::inquiries::{Inquiry, Part, Response};
+use crate::parts::long_responses::{Slice, encode_row};
 
 /// First version with several groups.
 const GROUPS_FROM: i16 = 8;
@@ -27,62 +30,133 @@ const GROUPS_FROM: i16 = 8;
 const GROUP_ERROR_FROM: i16 = 2;
 /// librdkafka's name for "ask the coordinator".
 const OFFSET_STORED: i64 = -1000;
+/// The memory of a topic beside its name, and of an offset beside its metadata.
+const TOPIC_BYTES: usize = 128;
+const OFFSET_BYTES: usize = size_of::<FetchedOffset>();
+/// A slice reads no further group after so many bytes of the request.
+const READ_BYTES: usize = 8 << 10;
 
-/// A requested topic: by name, or by id.
-type RequestedTopic<'a> = (&'a str, TopicId, Array<'a, i32>);
-
-/// A requested group, in any version.
-struct RequestedGroup<'a> {
-    group: &'a str,
-    member: &'a str,
-    member_epoch: i32,
-    topics: Option<Vec<RequestedTopic<'a>>>,
+/// The groups that have not been asked.
+struct OffsetInquiry {
+    /// The only group of a version before [`GROUPS_FROM`].
+    single: Option<Part<Self>>,
+    groups: UnreadArray,
+    require_stable: bool,
+    /// The error of the last group, which those versions have for the whole response.
+    error: ErrorCode,
 }
 
-/// A topic of the answer.
-struct TopicRow<'a> {
-    name: &'a str,
+/// A topic that the request names.
+struct RequestedTopic {
+    name: Arc<str>,
     id: TopicId,
+    /// Why the coordinator is not asked for it.
+    error: Option<ErrorCode>,
+    /// Empty unless the response may have to list them with an error.
+    partitions: Vec<i32>,
+}
+
+/// A topic of the response.
+struct TopicRow {
+    name: Arc<str>,
+    /// The id in the request. `None` if the request names no topics, and so has authorized none.
+    requested_id: Option<TopicId>,
     partitions: Vec<FetchedOffset>,
 }
 
-/// A group of the answer.
-struct GroupRow<'a> {
-    group: &'a str,
-    error: ErrorCode,
-    topics: Vec<TopicRow<'a>>,
+pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
+    let decoded = arrived.decode(OffsetFetchRequest::parse)?;
+    // An entry takes at least a byte, so a usual request need not be walked for this.
+    if arrived.body().len() > REQUEST_ENTRIES_MAX {
+        let single = decoded.topics.into_iter().flatten();
+        let several = decoded.groups.iter().filter_map(|it| it.topics).flatten();
+        let topics = single
+            .map(|it| it.partition_indexes)
+            .chain(several.map(|it| it.partition_indexes));
+        check_entries(
+            topics
+                .map(|it| 1 + it.len())
+                .chain([decoded.groups.len().max(1)]),
+        )?;
+    }
+
+    let (request, require_stable) = (arrived.request, decoded.require_stable);
+    let single = (request.version < GROUPS_FROM).then(|| {
+        let topics = decoded.topics.map(|all| {
+            all.iter()
+                .map(|it| (it.name, TopicId::ZERO, it.partition_indexes))
+        });
+        part_for(
+            cx.core,
+            &request,
+            (decoded.group_id, "", -1),
+            topics,
+            require_stable,
+        )
+    });
+    let inquiry = OffsetInquiry {
+        single,
+        groups: UnreadArray::of(decoded.groups),
+        require_stable,
+        error: ErrorCode::None,
+    };
+    cx.inquire(request, inquiry);
+    Ok(())
 }
 
-fn requested_groups<'a>(version: i16, decoded: &OffsetFetchRequest<'a>) -> Vec<RequestedGroup<'a>> {
-    if version < GROUPS_FROM {
-        let topics = decoded.topics.map(|topics| {
-            let topics = topics.iter();
-            let topics = topics.map(|it| (it.name, TopicId::ZERO, it.partition_indexes));
-            topics.collect()
-        });
-        return vec![RequestedGroup {
-            group: decoded.group_id,
-            member: "",
-            member_epoch: -1,
-            topics,
-        }];
-    }
-    let groups = decoded.groups.iter().map(|group| RequestedGroup {
-        group: group.group_id,
-        member: group.member_id.unwrap_or_default(),
-        member_epoch: group.member_epoch,
-        topics: group.topics.map(|topics| {
-            let topics = topics.iter();
-            let topics = topics.map(|it| (it.name, it.topic_id, it.partition_indexes));
-            topics.collect()
-        }),
+/// Asks for those of a group's topics that the client may describe.
+fn part_for<'a>(
+    core: &Core,
+    request: &Request,
+    (group, member, member_epoch): (&str, &str, i32),
+    topics: Option<impl Iterator<Item = (&'a str, TopicId, Array<'a, i32>)>>,
+    require_stable: bool,
+) -> Part<OffsetInquiry> {
+    let topics = topics.map(|topics| {
+        let (mut requested, mut permitted) = (Vec::new(), Vec::new());
+        for (name, id, partitions) in topics {
+            let known = permitted_name(core.access(request), request.version, name, id);
+            if let Ok(name) = &known {
+                permitted.push((Arc::clone(name), partitions.iter().collect()));
+            }
+
+            let may_fail = known.is_err() || request.version < GROUP_ERROR_FROM;
+            requested.push(RequestedTopic {
+                error: known.as_ref().err().copied(),
+                name: known.unwrap_or_else(|_| name.into()),
+                id,
+                partitions: partitions.iter().take_while(|_| may_fail).collect(),
+            });
+        }
+        (requested, permitted)
     });
-    groups.collect()
+
+    let (requested, permitted) = topics.unzip();
+    let fetch = ask::FetchOffsets(
+        group.to_owned(),
+        member.to_owned(),
+        member_epoch,
+        permitted,
+        require_stable,
+    );
+    ((group.to_owned(), requested), None, fetch)
+}
+
+fn permitted_name(
+    access: Access<'_>,
+    version: i16,
+    name: &str,
+    id: TopicId,
+) -> Result<Arc<str>, ErrorCode> {
+    if version >= TOPIC_ID_FROM {
+        return Ok(Arc::clone(&access.topic_or_id(name, Some(id))?.name));
+    }
+    access.to(ResourceType::Topic, name).map(|_| name.into())
 }
 
 /// Nothing is known of these partitions but an error.
-fn failed(partitions: Array<'_, i32>, error: ErrorCode) -> Vec<FetchedOffset> {
-    let partitions = partitions.iter().map(|partition| FetchedOffset {
+fn failed(partitions: Vec<i32>, error: ErrorCode) -> Vec<FetchedOffset> {
+    let partitions = partitions.into_iter().map(|partition| FetchedOffset {
         error,
         committed: CommittedOffset {
             partition,
@@ -94,182 +168,159 @@ fn failed(partitions: Array<'_, i32>, error: ErrorCode) -> Vec<FetchedOffset> {
     partitions.collect()
 }
 
-pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
-    let decoded = arrived.decode(OffsetFetchRequest::parse)?;
-    let groups = requested_groups(arrived.request.version, &decoded);
-    check_entries(groups.iter().map(|group| {
-        let topics = group.topics.iter().flatten();
-        1 + topics
-            .map(|(.., partitions)| 1 + partitions.len())
-            .sum::<usize>()
-    }))?;
-    let mut request = ClientRequest::new(arrived.hold(), encode);
-    let access = cx.core.access(&arrived.request);
-    let by_id = arrived.request.version >= TOPIC_ID_FROM;
-    let mut parts = Vec::new();
-    for requested in groups {
-        let topics = requested.topics.map(|topics| {
-            let mut known = Vec::new();
-            for (name, id, partitions) in topics {
-                let name: Result<Arc<str>, _> = match by_id {
-                    true => access
-                        .topic_or_id(name, Some(id))
-                        .map(|entry| Arc::clone(&entry.name)),
-                    false => access.to(ResourceType::Topic, name).map(|_| name.into()),
-                };
-                request
-                    .refused
-                    .push(name.as_ref().err().copied().unwrap_or(ErrorCode::None));
-                known.extend(name.map(|name| (name, partitions.iter().collect())));
-            }
-            known
-        });
-        let fetch = ask::FetchOffsets(
-            requested.group.to_string(),
-            requested.member.to_string(),
-            requested.member_epoch,
-            topics,
-            decoded.require_stable,
-        );
-        parts.push(fetch);
-    }
-    cx.ask(request, parts);
-    Ok(())
-}
+impl Inquiry for OffsetInquiry {
+    type Ask = ask::FetchOffsets;
+    /// A group, and its topics unless all are requested.
+    type Key = (String, Option<Vec<RequestedTopic>>);
+    type Row = (String, ErrorCode);
+    type Item = TopicRow;
 
-fn encode(to: Respond<'_>, replies: &Responses<ask::FetchOffsets>) -> Encoded {
-    let decoded = to.held.decode(OffsetFetchRequest::parse);
-    let mut refused = replies.refused.iter().copied();
-    let groups: Vec<GroupRow<'_>> = requested_groups(to.version, &decoded)
-        .into_iter()
-        .zip(replies.iter())
-        .map(|(requested, found)| {
-            group_row(to.core, &to.held.request, requested, found, &mut refused)
-        })
-        .collect();
-    match (to.version < GROUPS_FROM, &groups[..]) {
-        (true, [group]) => encode_group(group, to.version, to.bytes),
-        _ => encode_groups(&groups, to.version, to.bytes),
+    fn parts_left(&self) -> usize {
+        usize::from(self.single.is_some()) + self.groups.len()
     }
-}
 
-/// What a group's coordinator found, and what the handler refused before, in the order of
-/// the request.
-fn group_row<'a>(
-    core: &Core,
-    request: &Request,
-    requested: RequestedGroup<'a>,
-    found: &'a GroupOffsets,
-    refused: &mut impl Iterator<Item = ErrorCode>,
-) -> GroupRow<'a> {
-    let mut answered = found.topics.iter();
-    let (error, version) = (found.error, request.version);
-    let mut row = GroupRow {
-        group: requested.group,
-        error,
-        topics: Vec::new(),
-    };
-    let Some(topics) = requested.topics else {
-        for (name, partitions) in
-            answered.filter(|it| core.access(request).sees(ResourceType::Topic, &it.0))
+    fn next_parts(&mut self, core: &Core, request: &Request, count: usize) -> Vec<Part<Self>> {
+        let mut parts = Vec::from_iter(self.single.take());
+        let before = self.groups.bytes();
+        while parts.len() < count
+            && before - self.groups.bytes() < READ_BYTES
+            && let Some(group) = self.groups.pop::<OffsetFetchRequestGroup<'_>>()
         {
-            let entry = core.table.by_name(name);
-            if version < TOPIC_ID_FROM || entry.is_some() {
-                row.topics.push(TopicRow {
-                    name,
-                    id: entry.map_or(TopicId::ZERO, |entry| entry.id),
-                    partitions: partitions.clone(),
-                });
-            }
+            let member = group.member_id.unwrap_or_default();
+            let identity = (group.group_id, member, group.member_epoch);
+            let topics = group.topics.map(|all| {
+                all.iter()
+                    .map(|it| (it.name, it.topic_id, it.partition_indexes))
+            });
+            parts.push(part_for(
+                core,
+                request,
+                identity,
+                topics,
+                self.require_stable,
+            ));
         }
-        return row;
-    };
-    for (name, id, partitions) in topics {
-        let code = refused.next().expect("each topic was looked at");
-        let partitions = match (error, code) {
-            (ErrorCode::None, ErrorCode::None) => match answered.next() {
-                Some((_, partitions)) => partitions.clone(),
-                None => failed(partitions, ErrorCode::UnknownServerError),
-            },
-            (ErrorCode::None, code) => failed(partitions, code),
-            // The oldest version has no other place for it.
-            (error, _) if version < GROUP_ERROR_FROM => failed(partitions, error),
-            _ => continue,
-        };
-        row.topics.push(TopicRow {
-            name,
-            id,
-            partitions,
-        });
+        parts
     }
-    row
-}
 
-fn encode_group(group: &GroupRow<'_>, version: i16, bytes: &mut Vec<u8>) -> Encoded {
-    let partitions: Vec<Vec<OffsetFetchResponsePartition<'_>>> = group
-        .topics
-        .iter()
-        .map(|topic| {
-            let rows = topic.partitions.iter();
-            rows.map(|row| OffsetFetchResponsePartition {
-                partition_index: row.committed.partition,
-                committed_offset: offset_of(row),
-                committed_leader_epoch: row.committed.leader_epoch,
-                metadata: Some(&row.committed.metadata),
-                error_code: as_code(row.error),
-            })
-            .collect()
-        })
-        .collect();
-    let topics: Vec<OffsetFetchResponseTopic<'_>> = group
-        .topics
-        .iter()
-        .zip(&partitions)
-        .map(|(topic, partitions)| OffsetFetchResponseTopic {
-            name: topic.name,
-            partitions: Array::from(partitions),
-        })
-        .collect();
-    let response = OffsetFetchResponse {
-        topics: Array::from(&topics),
-        error_code: as_code(group.error),
-        ..Default::default()
-    };
-    response.encode(version, bytes)
-}
+    /// Merges what the coordinator has found with what was rejected before, in the order of the request.
+    fn receive(
+        &mut self,
+        _: &Core,
+        request: &Request,
+        (group, requested): Self::Key,
+        found: Response<Self>,
+    ) -> (Self::Row, Vec<TopicRow>) {
+        self.error = found.error;
+        let mut answered = found.topics.into_iter();
+        let Some(requested) = requested else {
+            let topics = answered.map(|(name, partitions)| TopicRow {
+                name,
+                requested_id: None,
+                partitions,
+            });
+            return ((group, found.error), topics.collect());
+        };
 
-fn encode_groups(groups: &[GroupRow<'_>], version: i16, bytes: &mut Vec<u8>) -> Encoded {
-    let partitions: Vec<Vec<Vec<OffsetFetchResponsePartitions<'_>>>> = groups
-        .iter()
-        .map(|group| group.topics.iter().map(partitions_of).collect())
-        .collect();
-    let topics: Vec<Vec<OffsetFetchResponseTopics<'_>>> = groups
-        .iter()
-        .zip(&partitions)
-        .map(|(group, partitions)| {
-            let rows = group.topics.iter().zip(partitions);
-            rows.map(|(topic, partitions)| OffsetFetchResponseTopics {
+        let topics = requested.into_iter().filter_map(|topic| {
+            let partitions = match (found.error, topic.error) {
+                (ErrorCode::None, None) => answered.next().expect("each topic has a result").1,
+                (ErrorCode::None, Some(code)) => failed(topic.partitions, code),
+                // The oldest version has no other place for it.
+                (error, _) if request.version < GROUP_ERROR_FROM => failed(topic.partitions, error),
+                _ => return None,
+            };
+            Some(TopicRow {
                 name: topic.name,
-                topic_id: topic.id,
-                partitions: Array::from(partitions),
+                requested_id: Some(topic.id),
+                partitions,
             })
-            .collect()
+        });
+        ((group, found.error), topics.collect())
+    }
+
+    fn item_bytes(topic: &TopicRow) -> usize {
+        let offsets = topic.partitions.iter();
+        let offsets = offsets.map(|it| OFFSET_BYTES + it.committed.metadata.len());
+        TOPIC_BYTES + topic.name.len() + offsets.sum::<usize>()
+    }
+
+    fn encode_item(
+        core: &Core,
+        request: &Request,
+        _: &Self::Row,
+        topic: &TopicRow,
+        topics: &mut Slice,
+    ) -> Encoded {
+        let name = &*topic.name;
+        let Some(topic_id) = topic
+            .requested_id
+            .or_else(|| listed_id(core, request, name))
+        else {
+            return Ok(());
+        };
+
+        if request.version < GROUPS_FROM {
+            let partitions = single_partitions_of(topic);
+            let partitions = Array::from(&partitions);
+            return topics.push(request, &OffsetFetchResponseTopic { name, partitions });
+        }
+        let partitions = partitions_of(topic);
+        let row = OffsetFetchResponseTopics {
+            name,
+            topic_id,
+            partitions: Array::from(&partitions),
+        };
+        topics.push(request, &row)
+    }
+
+    fn encode_row(
+        &self,
+        _: &Core,
+        request: &Request,
+        (group_id, error): &Self::Row,
+        topics: Slice,
+        rows: &mut Slice,
+    ) -> Encoded {
+        if request.version < GROUPS_FROM {
+            rows.append(topics);
+            return Ok(());
+        }
+
+        rows.push_around(request, topics, |count, bytes| {
+            let topics = vec![OffsetFetchResponseTopics::default(); count];
+            let row = OffsetFetchResponseGroup {
+                group_id,
+                topics: Array::from(&topics),
+                error_code: as_code(*error),
+            };
+            encode_row(request, &row, bytes)
         })
-        .collect();
-    let groups: Vec<OffsetFetchResponseGroup<'_>> = groups
-        .iter()
-        .zip(&topics)
-        .map(|(group, topics)| OffsetFetchResponseGroup {
-            group_id: group.group,
-            topics: Array::from(topics),
-            error_code: as_code(group.error),
-        })
-        .collect();
-    let response = OffsetFetchResponse {
-        groups: Array::from(&groups),
-        ..Default::default()
-    };
-    response.encode(version, bytes)
+    }
+
+    fn encode_response(&self, request: &Request, count: usize, bytes: &mut Vec<u8>) -> Encoded {
+        let topics = vec![OffsetFetchResponseTopic::default(); count];
+        let groups = vec![OffsetFetchResponseGroup::default(); count];
+        let mut response = OffsetFetchResponse::default();
+        if request.version < GROUPS_FROM {
+            response.topics = Array::from(&topics);
+            response.error_code = as_code(self.error);
+        } else {
+            response.groups = Array::from(&groups);
+        }
+        response.encode(request.version, bytes)
+    }
+}
+
+/// The id of a topic that the request does not name, unless the response has to leave the topic out.
+fn listed_id(core: &Core, request: &Request, name: &str) -> Option<TopicId> {
+    if !core.access(request).sees(ResourceType::Topic, name) {
+        return None;
+    }
+    if request.version < TOPIC_ID_FROM {
+        return Some(TopicId::ZERO);
+    }
+    core.table.by_name(name).map(|it| it.id)
 }
 
 /// Other clients ignore the offset beside an error. If librdkafka's assignment has changed since its
@@ -283,9 +334,22 @@ fn offset_of(row: &FetchedOffset) -> i64 {
     }
 }
 
-fn partitions_of<'a>(topic: &'a TopicRow<'_>) -> Vec<OffsetFetchResponsePartitions<'a>> {
+fn partitions_of(topic: &TopicRow) -> Vec<OffsetFetchResponsePartitions<'_>> {
     let rows = topic.partitions.iter();
     rows.map(|row| OffsetFetchResponsePartitions {
+        partition_index: row.committed.partition,
+        committed_offset: offset_of(row),
+        committed_leader_epoch: row.committed.leader_epoch,
+        metadata: Some(&row.committed.metadata),
+        error_code: as_code(row.error),
+    })
+    .collect()
+}
+
+/// The same before [`GROUPS_FROM`].
+fn single_partitions_of(topic: &TopicRow) -> Vec<OffsetFetchResponsePartition<'_>> {
+    let rows = topic.partitions.iter();
+    rows.map(|row| OffsetFetchResponsePartition {
         partition_index: row.committed.partition,
         committed_offset: offset_of(row),
         committed_leader_epoch: row.committed.leader_epoch,

@@ -1,65 +1,85 @@
 //! OffsetForLeaderEpoch (key 23): where an epoch ended, so that a consumer notices that its log was
 //! cut (KIP-320).
 
-use highwater_base::ErrorCode;
+use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::Array;
+use highwater_wire::array::UnreadArray;
 use highwater_wire::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-    OffsetForLeaderTopicResult,
+    OffsetForLeaderTopic, OffsetForLeaderTopicResult,
 };
 
-use super::{Context, Encoded, Handled, Owners, Respond, as_code};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::message::{Query, QueryResult};
-use crate::base::request::Arrived;
-use crate::core::gather::Replies;
+use crate::base::request::{Arrived, Request};
+use crate::core::Core;
+use crate::core::access::Permit;
+use crate::parts::long_responses::partitions::{
+    PartitionRows, QueriedPartition, QueriedTopic, excessive,
+};
+use crate::parts::long_responses::{Slice, encode_row};
+use crate::parts::query::TopicQuery;
+
+struct RequestedEpoch {
+    partition: i32,
+    epoch: i32,
+    current_epoch: i32,
+    /// Why the partition is not queried.
+    error: Option<ErrorCode>,
+}
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetForLeaderEpochRequest::parse)?;
-    let mut parts = Vec::new();
-    for topic in decoded.topics.iter() {
-        let id = cx.core.access(&arrived.request).topic_id(topic.topic);
-        for partition in topic.partitions.iter() {
-            let query = Query::EpochEnd {
-                epoch: partition.leader_epoch,
-                current_epoch: partition.current_leader_epoch,
-            };
-            parts.push((id, partition.partition, query));
-        }
-    }
-    cx.query(arrived.hold(), encode, parts);
+    let rows = PartitionRows::requested(cx.core, UnreadArray::of(decoded.topics), |_, topics| {
+        let topic: OffsetForLeaderTopic<'_> = topics.pop()?;
+        let partitions = topic.partitions.iter().map(|requested| RequestedEpoch {
+            partition: requested.partition,
+            epoch: requested.leader_epoch,
+            current_epoch: requested.current_leader_epoch,
+            error: None,
+        });
+        Some((topic.topic.into(), partitions.collect()))
+    });
+    cx.query_partitions(arrived.request, rows);
     Ok(())
 }
 
-fn encode(to: Respond<'_>, replies: &Replies<QueryResult>) -> Encoded {
-    let decoded = to.held.decode(OffsetForLeaderEpochRequest::parse);
-    let mut results = replies.iter();
-    let partitions: Vec<Vec<EpochEndOffset>> = decoded
-        .topics
-        .iter()
-        .map(|topic| {
-            topic
-                .partitions
-                .iter()
-                .zip(&mut results)
-                .map(|(requested, result)| epoch_end(requested.partition, result))
-                .collect()
-        })
-        .collect();
-    let topics: Vec<OffsetForLeaderTopicResult<'_>> = decoded
-        .topics
-        .iter()
-        .zip(&partitions)
-        .map(|(topic, partitions)| OffsetForLeaderTopicResult {
-            topic: topic.topic,
-            partitions: Array::from(partitions),
+impl QueriedPartition for RequestedEpoch {
+    const LISTS_EMPTY_TOPICS: bool = true;
+
+    fn check(topics: &mut Vec<QueriedTopic<Self>>) {
+        excessive(topics).for_each(|it| it.error = Some(ErrorCode::InvalidRequest));
+    }
+
+    fn query(&self, topic: Result<Permit<TopicId>, ErrorCode>) -> TopicQuery {
+        let query = Query::EpochEnd {
+            epoch: self.epoch,
+            current_epoch: self.current_epoch,
+        };
+        (self.error.map_or(topic, Err), self.partition, query)
+    }
+
+    fn encode(&self, request: &Request, reply: &QueryResult, rows: &mut Slice) -> Encoded {
+        rows.push(request, &epoch_end(self.partition, reply))
+    }
+
+    fn encode_topic(request: &Request, name: &str, count: usize, bytes: &mut Vec<u8>) -> Encoded {
+        let partitions = vec![EpochEndOffset::default(); count];
+        let topic = OffsetForLeaderTopicResult {
+            topic: name,
+            partitions: Array::from(&partitions),
+        };
+        encode_row(request, &topic, bytes)
+    }
+
+    fn encode_response(_: &Core, request: &Request, count: usize, bytes: &mut Vec<u8>) -> Encoded {
+        let topics = vec![OffsetForLeaderTopicResult::default(); count];
+        let response = OffsetForLeaderEpochResponse {
+            topics: Array::from(&topics),
             ..Default::default()
-        })
-        .collect();
-    let response = OffsetForLeaderEpochResponse {
-        topics: Array::from(&topics),
-        ..Default::default()
-    };
-    response.encode(to.version, to.bytes)
+        };
+        response.encode(request.version, bytes)
+    }
 }
 
 fn epoch_end(partition: i32, result: &QueryResult) -> EpochEndOffset {

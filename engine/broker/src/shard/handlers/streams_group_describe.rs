@@ -2,63 +2,76 @@
 
 use bumpalo::Bump;
 use highwater_groups::{DescribedConsumer, GroupKind, ManagedTopic, Topology};
-use highwater_security::acl::ResourceType;
+use highwater_wire::Array;
 use highwater_wire::streams_group_describe as wire;
 
-use super::authorized_operations::if_requested;
-use super::group_members::{describe_each, described};
+use super::group_descriptions::{GroupRow, Layout, describe_each};
 use super::{Handled, list};
-use crate::base::request::Arrived;
-use crate::core::{Encoded, Respond};
+use crate::base::request::{Arrived, Request};
+use crate::core::{Core, Encoded};
 use crate::parts::context::Context;
-use crate::parts::coordinators::groups::ask;
-use crate::parts::host::requests::Responses;
+use crate::parts::long_responses::{Slice, encode_row};
 use crate::shard::Owners;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(wire::StreamsGroupDescribeRequest::parse)?;
-    describe_each(cx, arrived, decoded.group_ids, GroupKind::Streams, encode)
+    let includes_operations = decoded.include_authorized_operations;
+    describe_each::<StreamsGroups>(cx, arrived, decoded.group_ids, includes_operations)
 }
 
-fn encode(to: Respond<'_>, replies: &Responses<ask::DescribeConsumers>) -> Encoded {
-    let decoded = to.held.decode(wire::StreamsGroupDescribeRequest::parse);
-    let access = to.core.access(&to.held.request);
-    let arena = &Bump::new();
-    let groups =
-        described(access, decoded.group_ids, replies).map(|(group_id, result)| match result {
+struct StreamsGroups;
+
+impl Layout for StreamsGroups {
+    const KIND: GroupKind = GroupKind::Streams;
+
+    fn encode_member(
+        _: &Core,
+        request: &Request,
+        row: &GroupRow,
+        described: &DescribedConsumer,
+        members: &mut Slice,
+    ) -> Encoded {
+        let topology = row.group.as_ref().ok().and_then(|it| it.topology.as_ref());
+        members.push(request, &member(topology, &Bump::new(), described))
+    }
+
+    fn encode_group(
+        request: &Request,
+        row: &GroupRow,
+        count: usize,
+        bytes: &mut Vec<u8>,
+    ) -> Encoded {
+        let arena = &Bump::new();
+        let members = vec![wire::Member::default(); count];
+        let group = match &row.group {
             Ok(group) => wire::DescribedGroup {
-                group_id,
+                group_id: &row.id,
                 group_state: group.state,
                 group_epoch: group.epoch,
                 assignment_epoch: group.assignment_epoch,
                 topology: group.topology.as_ref().map(|it| topology(arena, it)),
-                members: list(
-                    arena,
-                    group
-                        .members
-                        .iter()
-                        .map(|it| member(group.topology.as_ref(), arena, it)),
-                ),
-                authorized_operations: if_requested(
-                    decoded.include_authorized_operations,
-                    access,
-                    ResourceType::Group,
-                    group_id,
-                ),
+                members: Array::from(&members),
+                authorized_operations: row.authorized_operations,
                 ..Default::default()
             },
-            Err((code, message)) => wire::DescribedGroup {
-                group_id,
-                error_code: code.code(),
-                error_message: Some(message),
+            Err(rejection) => wire::DescribedGroup {
+                group_id: &row.id,
+                error_code: rejection.code.code(),
+                error_message: Some(&rejection.message),
                 ..Default::default()
             },
-        });
-    let response = wire::StreamsGroupDescribeResponse {
-        groups: list(arena, groups),
-        ..Default::default()
-    };
-    response.encode(to.version, to.bytes)
+        };
+        encode_row(request, &group, bytes)
+    }
+
+    fn encode_response(request: &Request, count: usize, bytes: &mut Vec<u8>) -> Encoded {
+        let rows = vec![wire::DescribedGroup::default(); count];
+        let response = wire::StreamsGroupDescribeResponse {
+            groups: Array::from(&rows),
+            ..Default::default()
+        };
+        response.encode(request.version, bytes)
+    }
 }
 
 fn topology<'a>(arena: &'a Bump, it: &'a Topology) -> wire::Topology<'a> {

@@ -39,7 +39,8 @@ impl Shard {
                 .append_for(core, policies, now, from, forward, out),
             Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
             Message::Unpack => core.unpacking.is_scheduled = false,
-            Message::LongResponse => self.long_responses.step(core, policies, queries, out),
+            Message::LongResponse => self.split(now, out).1.step_long_response(),
+            Message::SliceResponses(it) => self.long_responses.resume(core, it, out),
             Message::SliceReplies(it) => self.long_responses.replied(core, &it.0, &it.1, out),
             Message::Fetch(mail) => self
                 .split(now, out)

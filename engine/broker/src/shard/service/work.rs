@@ -29,7 +29,9 @@ pub(super) fn of_message(message: &Message) -> Work {
         Message::Replicator(_) => Work::Replication,
         Message::Compact => Work::Compaction,
         Message::Tier | Message::Bucket(_) | Message::Checkpoint(..) => Work::Tiering,
-        Message::LongResponse | Message::SliceReplies(_) => Work::Response,
+        Message::LongResponse | Message::SliceReplies(_) | Message::SliceResponses(_) => {
+            Work::Response
+        }
         Message::Ops(_) => Work::Monitoring,
         Message::Console(_)
         | Message::BadRange { .. }

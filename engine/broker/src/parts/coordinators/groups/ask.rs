@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use highwater_base::ErrorCode;
+use highwater_base::coordinator::ListCursor;
 use highwater_base::transaction::Claim;
 use highwater_groups::{
     self as groups, GroupAnswer as A, GroupRequest as R, PartitionResults, Rejection,
@@ -32,8 +33,11 @@ asks! { groups::Coordinator;
         groups::GroupOffsets { A::FetchOffsets(it) => it }
     DeleteOffsets(group: String, topics: Partitions) = R::DeleteOffsets { group, topics },
         (ErrorCode, Vec<PartitionResults>) { A::DeleteOffsets { error, topics } => (error, topics) }
-    List(states: Vec<String>, types: Vec<String>) = R::List { states, types, protocol_types: Vec::new() },
-        (ErrorCode, Vec<groups::ListedGroup>) { A::List { error, groups } => (error, groups) }
+    List(states: Vec<String>, types: Vec<String>, after: Option<ListCursor>) =
+        R::List { states, types, protocol_types: Vec::new(), after },
+        (ErrorCode, Vec<groups::ListedGroup>, Option<ListCursor>) {
+            A::List { error, groups, next } => (error, groups, next)
+        }
     Describe(group: String) = R::Describe { group }, groups::DescribedGroup { A::Describe(it) => it }
     Delete(group: String) = R::Delete { group }, ErrorCode { A::Delete(it) => it }
     Share(group: String, it: groups::ShareCommand) = R::Share(group, Box::new(it)),

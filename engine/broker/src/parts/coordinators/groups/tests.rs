@@ -29,7 +29,7 @@ use crate::testing::TestNode;
 pub(crate) const OFFSETS_PARTITIONS: u32 = 4;
 const COMMIT: i16 = 8;
 pub(crate) const FETCH: i16 = 8;
-const JOIN: i16 = 3;
+pub(super) const JOIN: i16 = 3;
 
 /// Two cores with a topic and the topic of offsets, and a client on the first core.
 pub(crate) fn node() -> (TestNode, ConnectionId) {
@@ -122,7 +122,7 @@ pub(crate) fn fetch_body(groups: &[&str]) -> Vec<u8> {
 }
 
 /// What is committed for partition 0 of `orders`, by group in the order of the answer.
-fn committed(
+pub(super) fn committed(
     node: &mut TestNode,
     client: ConnectionId,
     groups: &[&str],
@@ -141,7 +141,7 @@ fn committed(
     rows.collect()
 }
 
-fn join_body(group: &str) -> Vec<u8> {
+pub(super) fn join_body(group: &str) -> Vec<u8> {
     let protocols = [JoinGroupRequestProtocol {
         name: "range",
         metadata: b"orders",

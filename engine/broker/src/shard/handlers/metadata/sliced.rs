@@ -129,7 +129,7 @@ impl ChosenTopics {
         let mut slice = Slice::default();
         if to == topic.partitions {
             let partitions = std::mem::take(&mut self.partitions);
-            slice.push_around(request, &partitions, |count, bytes| {
+            slice.push_around(request, partitions, |count, bytes| {
                 let blank = vec![MetadataResponsePartition::default(); count];
                 let row = topic_response(
                     core,

@@ -1,0 +1,160 @@
+//! Work for many groups or members takes several turns, and leaves nothing out.
+
+use highwater_base::coordinator::LIST_PAGE_KEYS;
+use highwater_groups::OFFSETS_TOPIC;
+use highwater_port::{ConnectionId, FrameVerdict};
+use highwater_wire::consumer_group_describe::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
+};
+use highwater_wire::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
+use highwater_wire::join_group::JoinGroupResponse;
+use highwater_wire::list_groups::ListGroupsResponse;
+use highwater_wire::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
+use highwater_wire::{ApiKey, Array};
+
+use super::tests::{FETCH, JOIN, commit, committed, fetch_body, group_on, join_body, node};
+use crate::testing::TestNode;
+
+/// More than a page for each of two cores, in alphabetical order.
+fn names() -> Vec<String> {
+    (0..3 * LIST_PAGE_KEYS)
+        .map(|it| format!("group-{it:04}"))
+        .collect()
+}
+
+/// Each group has committed its index.
+fn node_with_groups() -> (TestNode, ConnectionId) {
+    let (mut node, client) = node();
+    for (offset, group) in (0..).zip(names()) {
+        assert_eq!(
+            commit(&mut node, client, &group, "orders", &[(0, offset)]),
+            [0]
+        );
+    }
+    (node, client)
+}
+
+fn call(node: &mut TestNode, api: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
+    let client = node.connect(0);
+    node.request(0, client, api, version, body);
+    node.settle();
+    node.answers(0, client, api, version).remove(0)
+}
+
+#[test]
+fn the_pages_of_a_listing_have_each_group_once() {
+    let (mut node, _) = node_with_groups();
+    let response = call(&mut node, ApiKey::ListGroups, 0, &[]);
+
+    let groups = ListGroupsResponse::parse(0, &response).unwrap().groups;
+    let mut listed = Vec::from_iter(groups.iter().map(|it| it.group_id));
+    listed.sort_unstable();
+    assert_eq!(listed, names());
+}
+
+#[test]
+fn many_groups_have_their_own_offsets_after_a_load_in_slices() {
+    let (mut node, _) = node_with_groups();
+    node.restart();
+    node.settle();
+
+    let (client, names) = (node.connect(0), names());
+    let found = committed(
+        &mut node,
+        client,
+        &Vec::from_iter(names.iter().map(String::as_str)),
+    );
+    let expected = (0..).zip(names).map(|(offset, group)| (group, 0, offset));
+    assert_eq!(found, Vec::from_iter(expected));
+}
+
+#[test]
+fn groups_that_are_repeated_in_later_slices_are_described_once() {
+    let ((mut node, _), names) = (node(), names());
+    let twice = Vec::from_iter(names.iter().rev().chain(&names).map(String::as_str));
+
+    let mut body = Vec::new();
+    let request = DescribeGroupsRequest {
+        groups: Array::from(&twice),
+        ..Default::default()
+    };
+    request.encode(5, &mut body).unwrap();
+    let response = call(&mut node, ApiKey::DescribeGroups, 5, &body);
+    let groups = DescribeGroupsResponse::parse(5, &response).unwrap().groups;
+    assert!(groups.iter().map(|it| it.group_id).eq(names.iter().rev()));
+
+    body.clear();
+    let request = ConsumerGroupDescribeRequest {
+        group_ids: Array::from(&twice),
+        ..Default::default()
+    };
+    request.encode(0, &mut body).unwrap();
+    let response = call(&mut node, ApiKey::ConsumerGroupDescribe, 0, &body);
+    let response = ConsumerGroupDescribeResponse::parse(0, &response).unwrap();
+    assert!(response.groups.iter().map(|it| it.group_id).eq(&names));
+}
+
+#[test]
+fn a_commit_waits_for_an_earlier_long_offset_fetch_of_its_connection() {
+    let (mut node, client) = node();
+    node.request(
+        0,
+        client,
+        ApiKey::OffsetFetch,
+        FETCH,
+        &fetch_body(&[group_on(1).as_str(); 100]),
+    );
+
+    let verdict = node.request(0, client, ApiKey::OffsetCommit, 2, &[]);
+    assert!(matches!(verdict, FrameVerdict::Defer), "{verdict:?}");
+    node.settle();
+    assert_eq!(node.resumed(0), [client]);
+}
+
+#[test]
+fn the_offsets_of_a_wide_group_are_complete_in_the_versions_with_one_group() {
+    let mut node = TestNode::new(1, &[("a", 1500), ("b", 1500), (OFFSETS_TOPIC, 1)]);
+    let client = node.connect(0);
+    let offsets = Vec::from_iter((0..1500).map(|it| (it, i64::from(it))));
+    for topic in ["a", "b"] {
+        for some in offsets.chunks(100) {
+            assert_eq!(commit(&mut node, client, "wide", topic, some), [0; 100]);
+        }
+    }
+
+    for version in 2..=7 {
+        let mut body = Vec::new();
+        let request = OffsetFetchRequest {
+            group_id: "wide",
+            topics: None,
+            ..Default::default()
+        };
+        request.encode(version, &mut body).unwrap();
+        let response = call(&mut node, ApiKey::OffsetFetch, version, &body);
+
+        let response = OffsetFetchResponse::parse(version, &response).unwrap();
+        let rows = response.topics.iter().flat_map(|it| it.partitions);
+        let found = rows.map(|it| (it.partition_index, it.committed_offset));
+        assert!(found.eq(offsets.repeat(2)), "version {version}");
+    }
+}
+
+#[test]
+fn every_member_of_a_large_group_gets_its_join_response() {
+    let (mut node, _) = node();
+    let members = [(); 100].map(|()| node.connect(0));
+    for member in members {
+        node.request(0, member, ApiKey::JoinGroup, JOIN, &join_body(&group_on(0)));
+    }
+
+    // The first rebalance waits once more, because members have joined.
+    for _ in 0..3 {
+        node.pass_ms(3000);
+        node.settle();
+    }
+    for member in members {
+        let responses = node.answers(0, member, ApiKey::JoinGroup, JOIN);
+        let response = JoinGroupResponse::parse(JOIN, &responses[0]).unwrap();
+        assert_eq!((response.error_code, response.generation_id), (0, 1));
+    }
+}
