@@ -18,6 +18,7 @@
 mod entry;
 mod image;
 mod partition_marks;
+mod snapshot;
 
 use highwater_base::mutants::mutant;
 use std::collections::{BTreeMap, VecDeque};
@@ -33,9 +34,10 @@ use self::entry::{
     Entry, PENDING_BASE, PENDING_CLEAN, PENDING_DROPPED, PENDING_EPOCH, PENDING_LOG_START,
     PENDING_PROGRESS, PENDING_RESET, PENDING_TRUNCATED, PENDING_UNVOUCHED,
 };
+use self::snapshot::Snapshot;
 use crate::checkpoint;
 use crate::marks::{
-    BlockHeader, Mark, PartitionKey, RECORDS_PER_BLOCK, SNAPSHOT_ENDS, decode_block, encode_block,
+    BlockHeader, Mark, PartitionKey, RECORDS_PER_BLOCK, decode_block, encode_block,
 };
 use crate::outbox::SHORT_WRITE;
 
@@ -47,6 +49,8 @@ pub(crate) const DIRECTORY: &str = "marks";
 pub(crate) const COPIES: usize = 2;
 /// Blocks of a generation's file at least.
 const FILE_BLOCKS_MIN: usize = 256;
+/// Partitions that the next snapshot gains with each block that is flushed.
+const RESTATED_PER_BLOCK: usize = 128;
 /// Token kind of the ledger's requests, in the top byte.
 const TOKEN_KIND: u64 = 0x01;
 
@@ -121,6 +125,10 @@ pub struct MarksLedger {
     next_flush: u64,
     flights: VecDeque<Flight>,
     buffers: Vec<Rc<AlignedBuffer>>,
+    next_snapshot: Option<Snapshot>,
+    /// Kept for its memory.
+    last_snapshot: Option<Rc<AlignedBuffer>>,
+    pub(crate) restated_per_block: usize,
     /// Blocks of the generation before the first that are damaged in a copy.
     flawed_blocks: Vec<u32>,
     /// What every block says of the journal.
@@ -154,6 +162,9 @@ impl MarksLedger {
             next_flush: 0,
             flights: VecDeque::new(),
             buffers: Vec::new(),
+            next_snapshot: None,
+            last_snapshot: None,
+            restated_per_block: RESTATED_PER_BLOCK,
             flawed_blocks: image.flawed_blocks(core),
             journal_released: 0,
             attached: false,
@@ -196,11 +207,11 @@ impl MarksLedger {
             *entry = Entry::new(std::mem::take(&mut entry.marks));
         }
         let generation = self.generation;
-        let blocks = self.snapshot_blocks();
+        let snapshot = self.finish_snapshot();
+        let blocks = snapshot.filled() / BLOCK_BYTES;
         self.next_flush = 1;
-        let file_blocks = (4 * blocks.len()).max(FILE_BLOCKS_MIN);
+        let file_blocks = (4 * blocks).max(FILE_BLOCKS_MIN);
         self.file_blocks = [file_blocks; 2];
-        let bytes: Vec<u8> = blocks.concat();
         for copy in 0..COPIES {
             for number in [generation, generation + 1] {
                 // The other file may hold the only good generation; it is made only when absent.
@@ -225,10 +236,10 @@ impl MarksLedger {
         // of the same number.
         for copy in 0..COPIES {
             let path = path_of(self.core, copy, generation);
-            boot.write(&path, 0, &bytes)
+            boot.write(&path, 0, snapshot.slice(0, snapshot.filled()))
                 .map_err(|error| LedgerError { path, error })?;
         }
-        self.next_block = blocks.len();
+        self.next_block = blocks;
         for index in std::mem::take(&mut self.flawed_blocks) {
             self.mend_former_block(boot, u64::from(index) * BLOCK_BYTES as u64);
         }
@@ -268,29 +279,31 @@ impl MarksLedger {
         }
     }
 
-    /// The snapshot of the current generation, block by block.
-    fn snapshot_blocks(&self) -> Vec<Vec<u8>> {
-        let mut marks = Vec::new();
-        for (key, entry) in &self.partitions {
-            entry.marks.restate(*key, &mut marks);
-            if let Some(position) = entry.marks.clean {
-                marks.push(Mark::Clean {
-                    key: *key,
-                    position,
-                });
-            }
+    /// The next snapshot, with up to `count` further partitions.
+    fn extend_snapshot(&mut self, count: usize) -> Snapshot {
+        let mut snapshot = self.next_snapshot.take().unwrap_or_else(|| {
+            let spare = self.last_snapshot.take().and_then(Rc::into_inner);
+            Snapshot::new(self.partitions.len(), spare)
+        });
+        snapshot.restate(&self.partitions, count, &mut self.scratch);
+        snapshot
+    }
+
+    /// Restates the partitions that the remaining flushes of this generation will not get to.
+    fn prepare_snapshot(&mut self) {
+        let free_blocks = self.file_blocks[(self.generation % 2) as usize] - self.next_block;
+        let restated = self.next_snapshot.as_ref().map_or(0, |it| it.restated);
+        let covered = restated + (free_blocks + 1) * self.restated_per_block;
+        if covered < self.partitions.len() {
+            self.next_snapshot = Some(self.extend_snapshot(self.partitions.len() - covered));
         }
-        let count = marks.len().div_ceil(RECORDS_PER_BLOCK).max(1);
-        (0..count)
-            .map(|index| {
-                let from = index * RECORDS_PER_BLOCK;
-                let upto = (from + RECORDS_PER_BLOCK).min(marks.len());
-                let flags = if index + 1 == count { SNAPSHOT_ENDS } else { 0 };
-                let mut block = vec![0; BLOCK_BYTES];
-                encode_block(&self.header(index, flags), &marks[from..upto], &mut block);
-                block
-            })
-            .collect()
+    }
+
+    /// The snapshot of the current generation.
+    fn finish_snapshot(&mut self) -> Rc<AlignedBuffer> {
+        let snapshot = self.extend_snapshot(usize::MAX);
+        let blocks = snapshot.seal(|index, flags| self.header(index, flags));
+        Rc::clone(self.last_snapshot.insert(Rc::new(blocks)))
     }
 
     /// The run of the node that this ledger is of.
@@ -390,6 +403,10 @@ impl MarksLedger {
     pub fn flush(&mut self, durable: bool, disk: &mut Vec<DiskRequest>) -> LedgerFlush {
         self.attach(disk);
         self.collect_pending();
+        if let Some(snapshot) = &mut self.next_snapshot {
+            snapshot.follow(&self.scratch);
+        }
+
         let blocks = self.scratch.len().div_ceil(RECORDS_PER_BLOCK).max(1);
         let half = (self.generation % 2) as usize;
         let switches = self.next_block + blocks > self.file_blocks[half];
@@ -404,6 +421,7 @@ impl MarksLedger {
                 let marks = &self.scratch[from..upto];
                 buffer.append_with(BLOCK_BYTES, |block| encode_block(&header, marks, block));
             }
+            self.buffers.push(Rc::clone(&buffer));
             buffer
         };
         let flush = LedgerFlush(self.next_flush);
@@ -427,12 +445,13 @@ impl MarksLedger {
                 operation,
             });
         }
-        self.buffers.push(buffer);
         self.flights.push_back(Flight {
             flush,
             writes_left: COPIES - usize::from(mutant("S26")),
             len,
         });
+
+        self.prepare_snapshot();
         flush
     }
 
@@ -491,12 +510,12 @@ impl MarksLedger {
     fn start_generation(&mut self) -> Rc<AlignedBuffer> {
         self.generation += 1;
         self.next_block = 0;
-        let blocks = self.snapshot_blocks();
+        let buffer = self.finish_snapshot();
         let half = (self.generation % 2) as usize;
-        self.file_blocks[half] = self.file_blocks[half].max(4 * blocks.len());
-        let buffer = self.take_buffer(blocks.len());
-        for block in &blocks {
-            buffer.append(block);
+        // Snapshots of the same partitions vary in size, and a full disk has no room for growth.
+        let blocks = buffer.filled() / BLOCK_BYTES;
+        if 2 * blocks > self.file_blocks[half] {
+            self.file_blocks[half] = 4 * blocks;
         }
         buffer
     }
@@ -515,7 +534,7 @@ impl MarksLedger {
                 return buffer;
             }
         }
-        // Snapshots are rare and large; only buffers for ordinary flushes are kept.
+        // Large flushes are rare; only buffers for ordinary ones are kept.
         self.buffers
             .retain(|buffer| Rc::strong_count(buffer) > 1 || buffer.capacity() <= 16 * BLOCK_BYTES);
         Rc::new(AlignedBuffer::pooled(bytes.max(4 * BLOCK_BYTES)))

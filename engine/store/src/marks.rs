@@ -242,22 +242,34 @@ impl BlockHeader {
 /// Writes a block over `out`, which is exactly one block.
 pub fn encode_block(header: &BlockHeader, marks: &[Mark], out: &mut [u8]) {
     assert!(out.len() == BLOCK_BYTES && marks.len() <= RECORDS_PER_BLOCK);
-    out.fill(0);
+    for (at, mark) in marks.iter().enumerate() {
+        encode_record(mark, at, out);
+    }
+    seal_block(header, marks.len(), out);
+}
+
+/// Writes the record with the index `at` into a block.
+#[inline]
+pub(crate) fn encode_record(mark: &Mark, at: usize, out: &mut [u8]) {
+    let from = HEADER_BYTES + at * RECORD_BYTES;
+    out[from..from + RECORD_BYTES].copy_from_slice(&mark.encode());
+}
+
+/// Completes a block whose first `count` records are written.
+pub(crate) fn seal_block(header: &BlockHeader, count: usize, out: &mut [u8]) {
+    out[..HEADER_BYTES].fill(0);
+    out[HEADER_BYTES + count * RECORD_BYTES..].fill(0);
     out[0..4].copy_from_slice(&MAGIC.to_le_bytes());
     out[4..6].copy_from_slice(&VERSION.to_le_bytes());
     out[6..8].copy_from_slice(&header.core.0.to_le_bytes());
     out[8..16].copy_from_slice(&header.generation.to_le_bytes());
     out[16..20].copy_from_slice(&header.index.to_le_bytes());
-    out[20..22].copy_from_slice(&(marks.len() as u16).to_le_bytes());
+    out[20..22].copy_from_slice(&(count as u16).to_le_bytes());
     out[22..24].copy_from_slice(&header.flags.to_le_bytes());
     out[RUN_AT..RUN_AT + 8].copy_from_slice(&header.run.to_le_bytes());
     out[FLUSH_AT..FLUSH_AT + 8].copy_from_slice(&header.flush.to_le_bytes());
     out[COMPLETED_AT..COMPLETED_AT + 8].copy_from_slice(&header.completed_flush.to_le_bytes());
     out[RELEASED_AT..HEADER_BYTES].copy_from_slice(&header.journal_released.to_le_bytes());
-    for (at, mark) in marks.iter().enumerate() {
-        let from = HEADER_BYTES + at * RECORD_BYTES;
-        out[from..from + RECORD_BYTES].copy_from_slice(&mark.encode());
-    }
     let crc = crc32c(out);
     out[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_le_bytes());
 }

@@ -109,6 +109,31 @@ fn many_switches_keep_every_mark() {
     }
 }
 
+/// The last flushes of a generation build the next snapshot, so they change partitions that it has already.
+#[test]
+fn a_snapshot_has_the_changes_made_while_it_was_built() {
+    let mut disk = SimDisk::default();
+    let mut ledger = start(&mut disk);
+    let count = 3_000;
+    let marks = Vec::from_iter((0..count).map(|number| progress(number, 1)));
+    let mut expected = state_of(&marks);
+    write(&mut disk, &mut ledger, &marks);
+
+    for at in 1..3 * FILE_BLOCKS as i32 {
+        let number = |shift: i32| (at * 701 + shift) % count;
+        let marks = [
+            progress(number(0), at.into()),
+            dropped(number(1)),
+            progress(number(1 - 701), 5),
+        ];
+        marks.iter().for_each(|mark| apply(&mut expected, mark));
+        write(&mut disk, &mut ledger, &marks);
+        if at % 64 == 0 {
+            assert_holds_after(&disk, &expected, &format!("flush {at}"));
+        }
+    }
+}
+
 #[test]
 fn more_partitions_than_a_file_was_made_for() {
     let mut disk = SimDisk::default();
