@@ -41,6 +41,7 @@ mod outbox;
 mod owed_files;
 mod preallocation;
 pub mod producer_memory;
+mod producer_snapshots;
 pub mod producer_state;
 pub mod read;
 mod read_only;

@@ -15,6 +15,7 @@ use crate::transactions::{Event, Transactions};
 
 mod eviction;
 mod incomplete;
+mod pages;
 mod repaired;
 mod saved;
 mod undo;
@@ -22,8 +23,10 @@ mod undo;
 use highwater_base::limits::{PRODUCER_BATCHES_MAX, PRODUCERS_PER_PARTITION_MAX};
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::ATTRIBUTE_CONTROL;
-use highwater_base::{BatchHeader, LookupMap, Offset, Timestamp};
+use highwater_base::{BatchHeader, Offset, Timestamp};
 
+pub(crate) use pages::Pages;
+use pages::ProducerMap;
 pub(crate) use saved::Saved;
 use undo::{Before, Noted, UndoLog};
 
@@ -31,6 +34,8 @@ use undo::{Before, Noted, UndoLog};
 const SLOTS: usize = PRODUCER_BATCHES_MAX + 1;
 /// Producers forgotten at once when the table is full.
 const FORGOTTEN_AT_ONCE: usize = PRODUCERS_PER_PARTITION_MAX / 20;
+/// Producers that one call of [`ProducerTable::expire`] forgets.
+const EXPIRED_AT_ONCE: usize = 1024;
 
 /// How long after recovery no producer expires.
 const RESEND_GRACE_MS: i64 = 15 * 60 * 1000;
@@ -124,8 +129,7 @@ pub enum UnknownProducers {
 /// All producers of one partition.
 #[derive(Clone, Debug, Default)]
 pub struct ProducerTable {
-    /// Boxed, so that the memory follows their number and not the capacity of the map.
-    producers: LookupMap<i64, Box<Producer>>,
+    producers: ProducerMap,
     ages: eviction::Ages,
     /// Batches from here on may be taken back.
     committed: Offset,
@@ -283,8 +287,7 @@ impl ProducerTable {
                     count: 0,
                     batches: Default::default(),
                 };
-                let entry = self.producers.entry(header.producer_id);
-                (entry.or_insert(Box::new(producer)), None)
+                (self.producers.insert(producer), None)
             }
         };
         if may_be_taken_back {
@@ -331,9 +334,9 @@ impl ProducerTable {
         self.note_recovered(now_ms);
         let idle_ms_max = expiration_ms.saturating_sub(RESEND_GRACE_MS).max(0);
         let used_at_least_ms = now_ms.saturating_sub(idle_ms_max);
-        for producer in self.producers.values_mut() {
+        self.producers.update_all(|producer| {
             producer.last_used_ms = producer.last_used_ms.max(used_at_least_ms);
-        }
+        });
     }
 
     /// Forgets every producer. A snapshot that is on its way still ends.
@@ -349,16 +352,19 @@ impl ProducerTable {
         if let Some(transactions) = &mut self.transactions {
             transactions.keep_only_coordinator_epochs();
         }
-        self.producers.retain(|_, producer| {
+        self.producers.remove_if(usize::MAX, |producer| {
+            let first = producer.window().first();
+            first.is_some_and(|it| it.base_offset >= offset.0)
+        });
+        self.producers.update_all(|producer| {
             let window = producer.window();
             let kept = window.partition_point(|it| it.base_offset < offset.0);
             if kept == window.len() {
-                return true;
+                return;
             }
             producer.batches[kept..].fill(ProducerBatch::default());
             producer.count = kept as u8;
             producer.epoch = producer.batches[kept.saturating_sub(1)].epoch;
-            kept > 0
         });
     }
 
@@ -377,24 +383,23 @@ impl ProducerTable {
                 // It has expired since: without a sequence it has no batch that would keep it.
                 (_, None) => {}
             }
-            let displaced = displaced.into_iter();
-            self.producers
-                .extend(displaced.map(|producer| (producer.producer_id, Box::new(producer))));
+            for producer in displaced {
+                self.producers.insert(producer);
+            }
         }
     }
 
     /// Forgets producers not used for `expiration_ms`, except those with uncommitted batches or an open
-    /// transaction.
-    pub fn expire(&mut self, now_ms: Timestamp, expiration_ms: i64) {
-        let committed = self.committed.0;
-        self.producers.retain(|_, producer| {
-            let idle_ms = now_ms.saturating_sub(producer.last_used_ms);
-            idle_ms < expiration_ms
-                || producer.last_offset() >= committed
-                || has_open(self.transactions.as_deref(), producer)
+    /// transaction. Returns true if another call may find more.
+    pub fn expire(&mut self, now_ms: Timestamp, expiration_ms: i64) -> bool {
+        let expired = self.producers.remove_if(EXPIRED_AT_ONCE, |producer| {
+            now_ms.saturating_sub(producer.last_used_ms) >= expiration_ms
+                && producer.last_offset() < self.committed.0
+                && !has_open(self.transactions.as_deref(), producer)
         });
         self.release_memory();
         self.transactions.take_if(|it| it.is_empty());
+        expired == EXPIRED_AT_ONCE
     }
 
     /// Whose last batches lie furthest back, as those offsets and their ids: they go together when the
@@ -416,15 +421,19 @@ impl ProducerTable {
 
     fn forget_first_to_go(&mut self) -> Vec<Producer> {
         let gone = self.first_to_go().into_iter();
-        gone.filter_map(|(_, producer_id)| self.producers.remove(&producer_id).map(|it| *it))
+        gone.filter_map(|(_, producer_id)| self.producers.remove(&producer_id))
             .collect()
+    }
+
+    /// The producers as they are now, whatever becomes of the table.
+    pub(crate) fn freeze(&self) -> Pages {
+        self.producers.pages().clone()
     }
 
     /// All producers in id order, for a snapshot.
     #[must_use]
     pub fn snapshot(&self) -> Vec<Producer> {
-        let mut producers: Vec<Producer> =
-            self.producers.values().map(|it| (**it).clone()).collect();
+        let mut producers: Vec<Producer> = self.producers.values().cloned().collect();
         producers.sort_unstable_by_key(|producer| producer.producer_id);
         producers
     }
@@ -436,12 +445,11 @@ impl ProducerTable {
             .into_iter()
             .filter(|producer| usize::from(producer.count) <= SLOTS)
             .take(PRODUCERS_PER_PARTITION_MAX);
-        ProducerTable {
-            producers: kept
-                .map(|producer| (producer.producer_id, Box::new(producer)))
-                .collect(),
-            ..ProducerTable::default()
+        let mut table = ProducerTable::default();
+        for producer in kept {
+            table.producers.insert(producer);
         }
+        table
     }
 
     /// Producers remembered.

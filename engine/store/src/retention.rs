@@ -20,8 +20,11 @@ use crate::read::ReadError;
 use crate::segment::{Naming, Segment};
 use crate::store::{Store, StoreEvent};
 
-/// Logs looked at in one tick.
-const LOGS_PER_TICK_MAX: usize = 256;
+/// The work of one tick. Its unit is a look at a log that needs nothing.
+const TICK_WORK: usize = 256;
+/// The work of moving a log start, with the removals that follow.
+const EXPIRY_WORK: usize = 8;
+const PRODUCERS_PER_WORK: usize = 8;
 /// A log is not looked at more often than that for its `retention.ms`.
 const SHORT_RETENTION_MS_MIN: u64 = 1000;
 
@@ -154,28 +157,32 @@ impl Store {
 
     /// Looks at the logs that are due, a few in each tick.
     pub(crate) fn housekeep_if_due(&mut self, now: Now) {
-        for _ in 0..LOGS_PER_TICK_MAX {
-            let Some(log) = self.housekeeping.take_due(now) else {
-                return;
-            };
+        let mut work = 0;
+        while work < TICK_WORK
+            && let Some(log) = self.housekeeping.take_due(now)
+        {
+            let state = &mut self.logs[log];
+            work += 1 + state
+                .producers
+                .as_ref()
+                .map_or(0, |it| it.len() / PRODUCERS_PER_WORK);
+            let has_more = state.expire_producers(now, self.config.producer_id_expiration_ms);
             self.housekeep_log(now, log);
             self.count_producers(log);
+
             let state = &mut self.logs[log];
-            let interval_ms = state.look_interval_ms(self.config.retention_check_interval_ms);
-            let next_ns = now.plus_ms(interval_ms);
-            self.housekeeping.look_at(log, state, next_ns);
+            work += state.ends.pending_start().map_or(0, |_| EXPIRY_WORK);
+            let interval_ms = match has_more {
+                true => 0,
+                false => state.look_interval_ms(self.config.retention_check_interval_ms),
+            };
+            self.housekeeping
+                .look_at(log, state, now.plus_ms(interval_ms));
         }
     }
 
     fn housekeep_log(&mut self, now: Now, log: LogId) {
-        let expiration_ms = self.config.producer_id_expiration_ms;
-        let state = &mut self.logs[log];
-        if let Some(producers) = &mut state.producers {
-            producers.expire(now.wall_ms, expiration_ms);
-            if producers.is_empty() && !producers.saved.is_being_written() {
-                state.producers = None;
-            }
-        }
+        let state = &self.logs[log];
         let refuses = state.holes.refuse_appends(state.ends.quorum());
         let is_left_alone = refuses || state.truncation.is_some();
         let lacks_snapshot = state
@@ -362,6 +369,15 @@ impl Store {
 }
 
 impl Log {
+    /// Returns true if another call may find more.
+    fn expire_producers(&mut self, now: Now, expiration_ms: i64) -> bool {
+        let producers = self.producers.as_mut();
+        let has_more = producers.is_some_and(|it| it.expire(now.wall_ms, expiration_ms));
+        self.producers
+            .take_if(|it| it.is_empty() && !it.saved.is_being_written());
+        has_more
+    }
+
     /// `retention.ms` is -1 where nothing goes by its age.
     fn look_interval_ms(&self, interval_ms: u64) -> u64 {
         let retention_ms = u64::try_from(self.config.retention_ms).unwrap_or(u64::MAX);

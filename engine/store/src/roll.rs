@@ -168,9 +168,8 @@ impl Store {
         match &mut state.producers {
             Some(producers) if !producers.is_empty() => {
                 if producers.saved.begin(end, epoch) {
-                    let bytes = sidecar::encode_producers_beside(end, end, producers);
-                    let write = DiskOperation::WriteWhole { path, bytes };
-                    self.request_beside(TokenKind::Producers, log, write);
+                    let encoder = sidecar::ProducersEncoder::new(end, end, producers);
+                    self.write_snapshot(log, path, encoder);
                 }
             }
             Some(_) | None if state.segments.len() < 2 => {}
@@ -266,6 +265,9 @@ impl Store {
     /// Removes segments that begin at or behind `from` and hold nothing that is kept. The snapshot of
     /// producers at the beginning of a log stays: nothing else has what it tells.
     pub(crate) fn drop_segments_from(&mut self, log: LogId, from: Offset) {
+        // The write of a snapshot has to precede its removal.
+        self.finish_snapshots(|it| it == log);
+
         let mut saved_upto = None;
         while let Some(segment) = self.logs[log].segments.pop_from(from) {
             let base = segment.base_offset;

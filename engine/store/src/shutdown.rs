@@ -79,6 +79,7 @@ impl Store {
     }
 
     fn enter_saving(&mut self) {
+        self.finish_snapshots(|_| true);
         if !self.is_drained() {
             return;
         }

@@ -2,10 +2,13 @@
 //! frame {magic, CRC32C, length} around an rkyv archive, and is validated before anything in it is
 //! believed. All of them can be rebuilt from the segments.
 
+mod encoder;
+
 use highwater_base::crc::crc32c;
 use highwater_base::{Offset, Timestamp};
 use rkyv::util::AlignedVec;
 
+pub(crate) use self::encoder::ProducersEncoder;
 use crate::index::{IndexEntry, SparseIndex};
 use crate::producer_state::{Producer, ProducerTable};
 use crate::segment::Segment;
@@ -48,13 +51,20 @@ pub(crate) struct ProducersImage {
 
 /// Puts a payload into its frame.
 pub(crate) fn frame(magic: [u8; 8], payload: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(FRAME_BYTES + payload.len());
-    bytes.extend_from_slice(&magic);
-    bytes.extend_from_slice(&crc32c(payload).to_le_bytes());
-    let len = u32::try_from(payload.len()).expect("a sidecar is smaller than 4 GiB");
-    bytes.extend_from_slice(&len.to_le_bytes());
-    bytes.extend_from_slice(payload);
-    bytes
+    [
+        &frame_head(magic, crc32c(payload), payload.len())[..],
+        payload,
+    ]
+    .concat()
+}
+
+fn frame_head(magic: [u8; 8], crc: u32, len: usize) -> [u8; FRAME_BYTES] {
+    let len = u32::try_from(len).expect("a sidecar is smaller than 4 GiB");
+    let mut head = [0; FRAME_BYTES];
+    head[..8].copy_from_slice(&magic);
+    head[8..12].copy_from_slice(&crc.to_le_bytes());
+    head[12..].copy_from_slice(&len.to_le_bytes());
+    head
 }
 
 fn payload(magic: [u8; 8], bytes: &[u8]) -> Option<&[u8]> {
@@ -127,22 +137,7 @@ pub(crate) fn encode_producers_beside(
     offset: Offset,
     producers: &ProducerTable,
 ) -> Vec<u8> {
-    let image = ProducersImage {
-        offset: offset.0,
-        producers: producers.snapshot(),
-    };
-    let from = producers.saved.aborted_saved_before(base);
-    let (magic, payload) = match producers.transactions.as_ref().map(|it| it.image(from)) {
-        None => (
-            PRODUCERS_MAGIC,
-            rkyv::to_bytes::<rkyv::rancor::Error>(&image),
-        ),
-        Some((all, None)) => (PRODUCERS_MAGIC_3, rkyv::to_bytes(&(image, all))),
-        Some((recent, Some(omitted))) => {
-            (PRODUCERS_MAGIC_4, rkyv::to_bytes(&(image, recent, omitted)))
-        }
-    };
-    frame(magic, &payload.expect("serialising into memory"))
+    ProducersEncoder::new(base, offset, producers).finish()
 }
 
 fn decode_transactional(bytes: &[u8]) -> Option<(ProducersImage, Transactions)> {

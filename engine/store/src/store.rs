@@ -36,6 +36,7 @@ use crate::lookup::Lookups;
 use crate::outbox::Outbox;
 use crate::preallocation::Trimming;
 use crate::producer_memory::ProducerMemory;
+use crate::producer_snapshots::ProducerSnapshots;
 use crate::removals::Removals;
 use crate::repair::Repair;
 use crate::retention::Housekeeping;
@@ -58,6 +59,8 @@ pub struct Store {
     pub(crate) buffers: Buffers,
     /// The memory of their producer state.
     pub(crate) producer_memory: ProducerMemory,
+    /// Snapshots of it that are being encoded.
+    pub(crate) snapshots: ProducerSnapshots,
 
     /// Appends on their way to the disk.
     pub(crate) group_commit: GroupCommit,
@@ -128,6 +131,7 @@ impl Store {
             ),
             journal: Journal::new(&config),
             producer_memory: ProducerMemory::new(&config),
+            snapshots: ProducerSnapshots::default(),
             trimming: Trimming::new(&config),
             config,
             cluster_id,
@@ -299,6 +303,7 @@ impl Store {
             self.prepare_first_journal(now);
             self.housekeep_if_due(now);
             self.evict_producers_if_due(now);
+            self.step_snapshots();
             self.step_scrub(now);
             self.step_quarantine(now);
         }
@@ -334,6 +339,7 @@ impl Store {
             self.journal
                 .settling
                 .deadline_ns(self.config.journal_settle_ms),
+            self.snapshots.deadline_ns(),
             self.removals.deadline_ns(),
             self.scrub_deadline_ns(),
         ];

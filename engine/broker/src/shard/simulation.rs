@@ -17,6 +17,11 @@ impl Shard {
         self.coordinators.transactions.step(Now::default(), notice);
     }
 
+    /// Even small snapshots of producers and of marks take several steps.
+    pub fn shorten_snapshot_slices(&mut self) {
+        self.core.store.shorten_snapshot_slices();
+    }
+
     /// The memory of the transactional ids that this core coordinates.
     #[must_use]
     pub fn transactional_id_bytes(&self) -> usize {

@@ -49,6 +49,7 @@ impl World {
         }
         for shard in shards {
             shard.shorten_transaction_cycles(shape.cycle);
+            shard.shorten_snapshot_slices();
             if shape.disturbs_calls {
                 shard.intercept_calls();
             }

@@ -6,7 +6,7 @@ use highwater_base::mutants::mutant;
 use super::{Producer, ProducerTable, has_open};
 use crate::producer_memory::Footprint;
 
-/// The allocation of a producer, and its slots in a map that is at least a quarter full.
+/// A producer, its share of a page, and its slots in a map that is at least a quarter full.
 const PRODUCER_BYTES: usize = size_of::<Producer>() + 16 + 64;
 /// One call evicts up to one in so many producers, which pays for examining all of them.
 const EVICTED_ONE_IN: usize = 16;
@@ -101,9 +101,7 @@ impl ProducerTable {
         if let Some(transactions) = &mut self.transactions {
             transactions.retain_producers(|id| self.producers.contains_key(&id));
         }
-        if self.producers.capacity() > 3 * self.producers.len() {
-            self.producers.shrink_to_fit();
-        }
+        self.producers.shrink();
         self.undo.shrink();
     }
 }

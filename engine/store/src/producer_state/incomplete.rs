@@ -28,7 +28,7 @@ impl ProducerTable {
             batches: Default::default(),
         };
         if !mutant("S96") {
-            self.producers.insert(MARKER_ID, Box::new(marker));
+            self.producers.insert(marker);
             self.saved.cut(offset);
         }
     }

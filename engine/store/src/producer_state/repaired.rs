@@ -32,14 +32,14 @@ impl ProducerTable {
 
     /// Notes a deleted batch that another replica knows of. A full table takes no further producer.
     pub(super) fn note_deleted(&mut self, id: i64, batch: ProducerBatch, now_ms: Timestamp) {
-        if self.producers.len() < PRODUCERS_PER_PARTITION_MAX {
-            self.producers.entry(id).or_insert(Box::new(Producer {
+        if self.producers.len() < PRODUCERS_PER_PARTITION_MAX && !self.producers.contains_key(&id) {
+            self.producers.insert(Producer {
                 producer_id: id,
                 epoch: batch.epoch,
                 last_used_ms: now_ms,
                 count: 0,
                 batches: Default::default(),
-            }));
+            });
         }
         self.insert_committed(id, batch);
     }

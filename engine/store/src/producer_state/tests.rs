@@ -153,7 +153,7 @@ fn the_table_is_bounded_and_keeps_what_is_not_committed() {
         table.len(),
         PRODUCERS_PER_PARTITION_MAX - FORGOTTEN_AT_ONCE + 1
     );
-    table.expire(20_000, 5_000);
+    while table.expire(20_000, 5_000) {}
     assert_eq!(table.len(), 1, "the newcomer is not committed");
 }
 

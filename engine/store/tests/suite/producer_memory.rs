@@ -7,6 +7,7 @@ use highwater_base::disk::BootDisk;
 use highwater_base::record_batch::patch_offset_and_epoch;
 use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
 use highwater_base::{BatchHeader, Epoch, Offset};
+use highwater_store::log_file::LogFile;
 use highwater_store::{
     AppendError, LogConfig, LogId, PartitionSpec, Quorum, StoreConfig, StoreEvent,
 };
@@ -287,4 +288,49 @@ fn the_largest_party_leaves_the_reserve_to_others_and_is_evicted_first() {
     world.tick();
     assert!(parties[1].held(Resource::ProducerBytes) < held);
     assert_eq!(world.store.describe_producers(logs[0]).len(), 2);
+}
+
+/// A log of twelve producers that has just rolled, and whether its second segment has a snapshot.
+fn rolled_with_a_queued_snapshot() -> (World, LogId, impl Fn(&World) -> bool) {
+    let mut world = World::new(test_config());
+    world.store.shorten_snapshot_slices();
+    let log = world.create(partition(0));
+    for producer in 0..12 {
+        let batch = Batch::of(1, 600).by_producer(producer, 0, 0);
+        world.append(log, &batch).expect("appends");
+    }
+    world.settle();
+    world.append(log, &Batch::of(1, 10 << 10)).expect("rolls");
+    world.settle();
+
+    let path = LogFile::Producers(Offset(12), world.store.epoch(log)).path(&directory(0));
+    (world, log, move |world: &World| {
+        world.disk.read(&path, 0, &mut [0]).is_ok()
+    })
+}
+
+#[test]
+fn a_deleted_segment_stays_until_the_last_slice_of_the_snapshot() {
+    let (mut world, log, has_snapshot) = rolled_with_a_queued_snapshot();
+    world
+        .store
+        .delete_records(log, Offset(12))
+        .expect("in range");
+    for _ in 0..3 {
+        world.settle();
+        assert!(!has_snapshot(&world));
+        assert_eq!(world.store.segments(log).count(), 2);
+        world.pass_ms(1);
+    }
+
+    world.settle();
+    assert!(has_snapshot(&world));
+    assert_eq!(world.store.segments(log).count(), 1);
+}
+
+#[test]
+fn a_clean_stop_needs_no_tick_for_a_queued_snapshot() {
+    let (mut world, _, has_snapshot) = rolled_with_a_queued_snapshot();
+    world.shutdown();
+    assert!(has_snapshot(&world));
 }
