@@ -11,6 +11,7 @@
 //! It owns no clock and no pace of the device: so many bytes a second, one stretch at a time. The cores
 //! that are scrubbing share that rate, so the last one of them has all of it.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -69,7 +70,11 @@ enum Part {
 struct Pass {
     /// The logs there were when it began or was resumed, by key.
     logs: Vec<(PartitionKey, Part)>,
-    /// Which of them, and the first offset of it that was not read.
+    /// The ids that are not in `logs` yet. Nothing is read until all are.
+    unlisted: Range<u32>,
+    /// Where the pass continues then.
+    resumed: Option<Image>,
+    /// Which of the logs, and the first offset of it that was not read.
     at: usize,
     offset: Offset,
     phase: Phase,
@@ -241,19 +246,33 @@ impl Store {
     }
 
     fn begin_pass(&mut self, now: Now, resumed: Option<Image>) {
-        let logs = self.logs.iter();
-        let mut logs = Vec::from_iter(logs.map(|(id, log)| match &log.generation_of {
-            Some(of) => (log.key, Part::GenerationOf(of.0)),
-            None => (log.key, Part::Live(id)),
-        }));
-        logs.sort();
-        let mut pass = Pass {
-            logs,
+        self.scrub.pass = Some(Pass {
+            logs: Vec::with_capacity(self.logs.id_count()),
+            unlisted: 0..self.logs.id_count() as u32,
+            resumed,
             at: 0,
             offset: Offset::ZERO,
             phase: Phase::Sealed,
-        };
-        if let Some(image) = resumed {
+        });
+        self.scrub.save_at_ns = now.plus_ms(SAVE_INTERVAL_MS);
+    }
+
+    /// Adds some logs to the list of the pass. Returns whether the list is complete.
+    fn list_logs(&mut self) -> bool {
+        let mut pass = self.scrub.pass.take().expect("a pass is under way");
+        for id in pass.unlisted.by_ref().take(LOGS_PER_STEP_MAX).map(LogId) {
+            if self.logs.is_live(id) && self.logs[id].generation_of.is_none() {
+                let key = self.logs[id].key;
+                pass.logs
+                    .extend(self.sealed_log(id).map(|_| (key, Part::GenerationOf(id))));
+                pass.logs.push((key, Part::Live(id)));
+            }
+        }
+        // The stable sort only merges the new logs into those that are sorted.
+        pass.logs.sort();
+
+        let is_complete = pass.unlisted.is_empty();
+        if let Some(image) = pass.resumed.take_if(|_| is_complete) {
             let key = PartitionKey {
                 topic_id: TopicId(image.topic_id),
                 partition: PartitionIndex(image.partition),
@@ -271,11 +290,15 @@ impl Store {
             }
         }
         self.scrub.pass = Some(pass);
-        self.scrub.save_at_ns = now.plus_ms(SAVE_INTERVAL_MS);
+        is_complete
     }
 
     /// What to read next.
     fn next_stretch(&mut self) -> Next {
+        if !self.scrub.pass().unlisted.is_empty() && !self.list_logs() {
+            return Next::LookOn;
+        }
+
         for _ in 0..LOGS_PER_STEP_MAX {
             let pass = self.scrub.pass();
             let Some(&(key, part)) = pass.logs.get(pass.at) else {
@@ -383,10 +406,11 @@ impl Store {
     /// Notes on disk how far the scrubber is.
     pub(crate) fn save_scrub(&mut self) {
         let scrub = &self.scrub;
-        if scrub.began_ms == 0 {
+        let pass = scrub.pass.as_ref();
+        // A pass has no position while it lists its logs.
+        if scrub.began_ms == 0 || pass.is_some_and(|pass| !pass.unlisted.is_empty()) {
             return;
         }
-        let pass = scrub.pass.as_ref();
         let next = pass.and_then(|pass| pass.logs.get(pass.at));
         let image = Image {
             began_ms: scrub.began_ms,

@@ -14,14 +14,16 @@ use crate::log::LogId;
 use crate::log_file::LogFile;
 use crate::segment::Stage;
 use crate::shutdown::Shutdown;
-use crate::sidecar;
+use crate::sidecar::FrameCheck;
 use crate::store::{Store, StoreEvent};
 use crate::stretch::Stretch;
 use crate::tokens::{TokenKind, token};
 
-/// The size of a file is not known: a read that fills its buffer is done again with a larger one. A file
-/// beyond the largest is left to `highwater log verify`.
-const READ_BYTES: [usize; 4] = [16 << 10, 256 << 10, 2 << 20, 16 << 20];
+/// Most files end within the first read. The others take as many further ones as they need.
+const FIRST_READ_BYTES: usize = 16 << 10;
+const NEXT_READ_BYTES: usize = 128 << 10;
+/// A larger file is left to `highwater log verify`.
+const FILE_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Copy, Debug)]
 struct Sidecar {
@@ -37,6 +39,7 @@ pub(crate) struct SidecarRead {
     sidecar: Sidecar,
     file: FileId,
     buffer: Rc<AlignedBuffer>,
+    check: FrameCheck,
 }
 
 impl Store {
@@ -57,7 +60,7 @@ impl Store {
         };
         let segment = state.segments.at_base(stretch.segment_base);
         if segment.is_some_and(|segment| segment.next_offset == stretch.to.1) {
-            self.read_sidecar(sidecar, READ_BYTES[0]);
+            self.read_sidecar(sidecar);
         }
     }
 
@@ -73,15 +76,23 @@ impl Store {
             .then(|| sidecar.file.path(&state.directory()))
     }
 
-    fn read_sidecar(&mut self, sidecar: Sidecar, len: usize) {
+    fn read_sidecar(&mut self, sidecar: Sidecar) {
         let Some(path) = self.finalized_path(sidecar) else {
             return;
         };
         let file = self.files.attach(path, &mut self.outbox);
+        self.read_sidecar_piece(sidecar, file, FrameCheck::default());
+    }
+
+    fn read_sidecar_piece(&mut self, sidecar: Sidecar, file: FileId, check: FrameCheck) {
+        let len = match check.len {
+            0 => FIRST_READ_BYTES,
+            _ => NEXT_READ_BYTES,
+        };
         let buffer = Rc::new(AlignedBuffer::with_capacity(len));
         let read = DiskOperation::Read {
             file,
-            offset: 0,
+            offset: check.len as u64,
             len,
             buffer: Rc::clone(&buffer),
             aside: true,
@@ -91,28 +102,35 @@ impl Store {
             sidecar,
             file,
             buffer,
+            check,
         });
     }
 
     pub(crate) fn sidecar_read(&mut self, result: Result<usize, DiskError>) {
         let read = self.scrub.sidecar.take().expect("it waits for its read");
-        self.files.detach(read.file, &mut self.outbox);
-        let sidecar = read.sidecar;
-        match result {
-            Ok(len) if len == read.buffer.capacity() => {
-                if let Some(more) = READ_BYTES.into_iter().find(|more| *more > len) {
-                    return self.read_sidecar(sidecar, more);
-                }
-            }
-            Ok(len) if !sidecar::is_whole(read.buffer.slice(0, len)) => {
-                self.replace_sidecar(sidecar)
-            }
-            // Not every segment has both.
-            Ok(_) | Err(_) => {}
+        let SidecarRead {
+            sidecar,
+            file,
+            buffer,
+            mut check,
+        } = read;
+        if let Ok(len) = result {
+            check.update(buffer.slice(0, len));
+        }
+
+        let has_more = result == Ok(buffer.capacity());
+        if has_more && check.len < FILE_BYTES_MAX && self.finalized_path(sidecar).is_some() {
+            return self.read_sidecar_piece(sidecar, file, check);
+        }
+
+        self.files.detach(file, &mut self.outbox);
+        // Not every segment has both files.
+        if result.is_ok() && !has_more && !check.is_whole() {
+            self.replace_sidecar(sidecar);
         }
         if let LogFile::Index(base, epoch) = sidecar.file {
             let file = LogFile::Producers(base, epoch);
-            self.read_sidecar(Sidecar { file, ..sidecar }, READ_BYTES[0]);
+            self.read_sidecar(Sidecar { file, ..sidecar });
         }
     }
 

@@ -4,7 +4,7 @@
 
 mod encoder;
 
-use highwater_base::crc::crc32c;
+use highwater_base::crc::{Crc32c, crc32c};
 use highwater_base::{Offset, Timestamp};
 use rkyv::util::AlignedVec;
 
@@ -75,17 +75,40 @@ fn payload(magic: [u8; 8], bytes: &[u8]) -> Option<&[u8]> {
         .then_some(payload)
 }
 
-/// Whether the frame of a file beside a segment matches what is in it.
-pub(crate) fn is_whole(bytes: &[u8]) -> bool {
-    let mut magics = [
-        INDEX_MAGIC,
-        PRODUCERS_MAGIC,
-        PRODUCERS_MAGIC_1,
-        PRODUCERS_MAGIC_3,
-        PRODUCERS_MAGIC_4,
-    ]
-    .into_iter();
-    magics.any(|magic| payload(magic, bytes).is_some())
+/// Checks the frame of a file beside a segment, piece by piece.
+#[derive(Debug, Default)]
+pub(crate) struct FrameCheck {
+    head: [u8; FRAME_BYTES],
+    crc: Crc32c,
+    /// The bytes of all pieces so far.
+    pub len: usize,
+}
+
+impl FrameCheck {
+    /// Takes the next piece. The first one has the whole head, unless the file is shorter.
+    pub fn update(&mut self, piece: &[u8]) {
+        match piece.split_first_chunk().filter(|_| self.len == 0) {
+            Some((head, payload)) => {
+                self.head = *head;
+                self.crc.update(payload);
+            }
+            None => self.crc.update(piece),
+        }
+        self.len += piece.len();
+    }
+
+    /// Whether the pieces so far are one valid frame.
+    pub fn is_whole(&self) -> bool {
+        let magics = [
+            INDEX_MAGIC,
+            PRODUCERS_MAGIC,
+            PRODUCERS_MAGIC_1,
+            PRODUCERS_MAGIC_3,
+            PRODUCERS_MAGIC_4,
+        ];
+        let expected = |magic| frame_head(magic, self.crc.value(), self.len - FRAME_BYTES);
+        self.len >= FRAME_BYTES && magics.map(expected).contains(&self.head)
+    }
 }
 
 /// The payload of a frame, aligned for rkyv; `None` when anything does not match.
@@ -175,6 +198,22 @@ pub(crate) fn decode_producers(bytes: &[u8]) -> Option<(Offset, ProducerTable)> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_frame_is_checked_in_pieces() {
+        let is_whole = |bytes: &[u8]| {
+            let mut check = FrameCheck::default();
+            bytes.chunks(32).for_each(|piece| check.update(piece));
+            check.is_whole()
+        };
+        let good = frame(INDEX_MAGIC, &[7; 100]);
+        assert!(is_whole(&good));
+        for at in 0..good.len() {
+            let mut bad = good.clone();
+            bad[at] ^= 4;
+            assert!(!is_whole(&bad) && !is_whole(&good[..at]), "at {at}");
+        }
+    }
 
     #[test]
     fn a_flipped_bit_anywhere_is_noticed() {
