@@ -31,7 +31,7 @@ pub use self::cache::Miss;
 pub use self::jobs::{Config, Done, Job, Output, Requests, Runner, fail, job};
 pub use self::reads::Records;
 pub use self::settings::{Permission, Role, Settings};
-pub use self::status::{Status, Totals};
+pub use self::status::{Status, Sums, Totals};
 
 /// The tickets of its reads of local logs: those that give way to producers, and those of a large backlog.
 pub const READ_TICKET: u64 = BACKGROUND_LOOKUP + 1;
@@ -146,6 +146,10 @@ struct Work {
     /// The logs that this step has checked.
     checked: Vec<LogId>,
     round_ns: u64,
+    /// The next log of the round under way, and the sums of those before it.
+    round: Option<(LogId, Sums)>,
+    /// Of the last complete round.
+    sums: Sums,
     totals: Totals,
 }
 
@@ -235,6 +239,7 @@ impl Tiering {
     pub fn has_work(&self) -> bool {
         let work = &self.work;
         !work.checks.order.is_empty()
+            || work.round.is_some()
             || match &work.reading {
                 Some(it) => it.pending.is_none(),
                 None => work.may_draft(&self.config) && !work.uploads.order.is_empty(),
@@ -243,6 +248,21 @@ impl Tiering {
 
     /// Does a bounded amount of work, which includes at most one read of a local log.
     pub fn step(&mut self, now: Now, input: Input, store: &mut Store, disk: &mut Vec<DiskRequest>) {
+        self.cache.now = now;
+        if now.reached(self.work.round_ns) {
+            self.work.round_ns = now.plus_ms(self.config.check_ms);
+            self.work.round.get_or_insert((LogId(0), Sums::default()));
+            self.cache
+                .expire(self.config.check_ms / 4, &mut self.outputs);
+        }
+
+        // Many results can arrive in one turn, so each makes only one check.
+        let is_tick = matches!(input, Input::Tick);
+        let checks_max = if is_tick { CHECKS_PER_STEP } else { 1 };
+        if is_tick {
+            self.continue_round(store);
+        }
+
         let cx = &mut Context {
             now,
             config: &self.config,
@@ -254,21 +274,33 @@ impl Tiering {
             out: &mut self.outputs,
         };
         let work = &mut self.work;
-        self.cache.now = now;
-        if now.reached(work.round_ns) {
-            work.round_ns = now.plus_ms(cx.config.check_ms);
-            work.led.iter().for_each(|log| work.checks.push(*log));
-            self.cache.expire(cx.config.check_ms / 4, cx.out);
-        }
         match input {
             Input::Tick => work.read(cx, disk),
             Input::Done(done) => work.complete(cx, &mut self.cache, *done),
             Input::Read(result) => work.take(cx, result.as_ref().map_or(&[], BufferSlice::bytes)),
         }
-        work.schedule(cx);
+        work.schedule(cx, checks_max);
 
         while let Some(log) = self.work.checked.pop() {
             self.resume(store, log);
+        }
+    }
+
+    /// Queues the checks of the round's next logs.
+    fn continue_round(&mut self, store: &Store) {
+        let Some((from, mut sums)) = self.work.round.take() else {
+            return;
+        };
+
+        let mut logs = self.work.led.range(from..).copied();
+        for log in logs.by_ref().take(CHECKS_PER_STEP) {
+            self.work.checks.push(log);
+            sums = self.status(store, log).into_iter().fold(sums, Sums::with);
+        }
+
+        match logs.next() {
+            Some(next) => self.work.round = Some((next, sums)),
+            None => self.work.sums = sums,
         }
     }
 }
@@ -335,8 +367,8 @@ impl Work {
         self.checks.push(session.log);
     }
 
-    fn schedule(&mut self, cx: &mut Context<'_>) {
-        for log in std::iter::from_fn(|| self.checks.pop(usize::MAX)).take(CHECKS_PER_STEP) {
+    fn schedule(&mut self, cx: &mut Context<'_>, checks_max: usize) {
+        for log in std::iter::from_fn(|| self.checks.pop(usize::MAX)).take(checks_max) {
             let Some(leader) = self.logs.leader_mut(log) else {
                 continue;
             };

@@ -116,11 +116,7 @@ impl BucketHost {
             .step(cx.now, input, &mut cx.core.store, cx.out.disk());
         if self.outage.is_some()
             && cx.core.tiers.deadline_ns() != round_ns
-            && cx
-                .core
-                .tiers
-                .statuses(&cx.core.store)
-                .all(|it| it.problem.is_none())
+            && cx.core.tiers.sums(&cx.core.store).failing_partitions == 0
         {
             self.outage = None;
         }
@@ -219,7 +215,12 @@ impl BucketHost {
             .as_ref()
             .map(|it| it.requests())
             .unwrap_or_default();
+        let sums = core.tiers.sums(&core.store);
         let mut all = CoreTier {
+            bucket_bytes: sums.bucket_bytes,
+            lag_bytes: sums.lag_bytes,
+            lag_ms: sums.lag_ms,
+            failing_partitions: sums.failing_partitions,
             uploaded_bytes: totals.uploaded_bytes,
             downloaded_bytes: totals.downloaded_bytes,
             served_bytes: totals.served_bytes,
@@ -235,12 +236,6 @@ impl BucketHost {
             .into(),
             ..CoreTier::default()
         };
-        for it in core.tiers.statuses(&core.store) {
-            all.bucket_bytes += it.bucket_bytes;
-            all.lag_bytes += it.lag_bytes;
-            all.lag_ms = all.lag_ms.max(it.lag_ms);
-            all.failing_partitions += u64::from(it.problem.is_some());
-        }
         all.disk_seconds_left =
             self.outage
                 .zip(core.node.volume.read())

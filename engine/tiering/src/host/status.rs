@@ -5,6 +5,9 @@ use highwater_store::{LogId, Store};
 use crate::format::batch_bytes;
 use crate::host::Tiering;
 
+/// Up to so many led partitions are added up on request.
+const SUMMED_AT_ONCE_MAX: usize = 512;
+
 /// One partition, as its leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
@@ -34,7 +37,40 @@ pub struct Totals {
     pub cache_bytes: usize,
 }
 
+/// The partitions that one core leads, added up.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sums {
+    partitions: usize,
+    pub bucket_bytes: u64,
+    pub lag_bytes: u64,
+    /// The longest lag.
+    pub lag_ms: u64,
+    pub failing_partitions: u64,
+}
+
+impl Sums {
+    pub(super) fn with(self, status: Status) -> Sums {
+        Sums {
+            partitions: self.partitions + 1,
+            bucket_bytes: self.bucket_bytes + status.bucket_bytes,
+            lag_bytes: self.lag_bytes + status.lag_bytes,
+            lag_ms: self.lag_ms.max(status.lag_ms),
+            failing_partitions: self.failing_partitions + status.problem.map_or(0, |_| 1),
+        }
+    }
+}
+
 impl Tiering {
+    /// With many partitions, these are the sums of the last round of checks.
+    pub fn sums(&self, store: &Store) -> Sums {
+        // A round that has missed partitions would report no lag for them.
+        let led = self.work.led.len();
+        match led <= SUMMED_AT_ONCE_MAX || led != self.work.sums.partitions {
+            true => self.statuses(store).fold(Sums::default(), Sums::with),
+            false => self.work.sums,
+        }
+    }
+
     pub fn totals(&self) -> Totals {
         Totals {
             cache_bytes: self.cache.bytes,

@@ -46,6 +46,7 @@ pub(super) fn survey(core: &Core) -> Survey {
         first_epoch: image.cluster.first_epoch.0,
         catalog_version: image.version(),
         transaction_ms_max: transaction_ms_max as u64,
+        partitions: Vec::with_capacity(image.partition_count()),
         ..Survey::default()
     };
 
