@@ -36,13 +36,15 @@ use crate::parts::queues::table::QueueTable;
 use crate::policies::Policies;
 
 /// The messages and steps of one turn.
-const STEPS_MAX: usize = 512;
+const STEPS_MAX: usize = 128;
 
 /// The share sessions and queues of one core.
 pub struct Queues {
     post: Post,
     memory: Allowance,
     parts: Parts,
+    /// A [`QueueMail::Continue`] is on its way.
+    is_woken: bool,
     /// When there is work. It is all that a core without share groups looks at.
     pub deadline_ns: Option<u64>,
 }
@@ -63,12 +65,17 @@ impl Queues {
                 table: QueueTable::default(),
                 measurements: Measurements::default(),
             },
+            is_woken: false,
             deadline_ns: None,
         }
     }
 
     pub fn receive(&mut self, mail: QueueMail) {
-        self.post.inbox.push_back(mail);
+        if matches!(mail, QueueMail::Continue) {
+            self.is_woken = false;
+        } else {
+            self.post.inbox.push_back(mail);
+        }
         self.deadline_ns = Some(0);
     }
 
@@ -141,6 +148,11 @@ impl Queues {
                 break;
             }
         }
+
+        // On an idle core the timer would bring the next turn only after a millisecond.
+        if steps >= STEPS_MAX && !std::mem::replace(&mut self.is_woken, true) {
+            out.continue_later(core.id, Message::Queue(Box::new(QueueMail::Continue)));
+        }
         let has_more = steps >= STEPS_MAX || parts.table.readers.scan.is_some();
         let deadlines = [
             has_more.then_some(now.monotonic_ns + 1),
@@ -195,7 +207,8 @@ impl Parts {
             QueueMail::Queue(holder, group, partition, message) => {
                 table.receive(cx, holder, group, partition, message)
             }
-            QueueMail::Leave(holder, group) => table.leave(cx, holder, &group),
+            QueueMail::Leave(holder, group, from) => table.leave(cx, holder, group, from),
+            QueueMail::Continue => unreachable!("it never enters the inbox"),
             QueueMail::Found(id, result) => table.with(cx, id, |it, cx, _| it.found(cx, &result)),
             QueueMail::Measure(partitions, finish) => {
                 self.measurements.begin(cx, partitions, finish)

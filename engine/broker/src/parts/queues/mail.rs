@@ -99,8 +99,10 @@ pub enum QueueMail {
     Response(ShareResponse),
     Disconnected(CoreId, ConnectionId),
     Queue(Holder, Arc<str>, Address, ToQueue),
-    /// A session of this group has ended.
-    Leave(Holder, Arc<str>),
+    /// A session of this group has ended. It has yet to leave the queues from this partition on.
+    Leave(Holder, Arc<str>, Address),
+    /// From this same core: the last turn has left work.
+    Continue,
     Session(u64, Address, ToSession),
     /// Asks the leaders of partitions where they end.
     Measure(Vec<Address>, Measured),

@@ -445,7 +445,11 @@ impl Sessions {
         for core in session.owners {
             cx.send(
                 core,
-                QueueMail::Leave(session.holder, Arc::clone(&session.group)),
+                QueueMail::Leave(
+                    session.holder,
+                    Arc::clone(&session.group),
+                    (TopicId::ZERO, 0),
+                ),
             );
         }
         self.by_connection.remove(&(session.connection, id));

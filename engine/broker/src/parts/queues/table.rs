@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use highwater_base::ErrorCode;
 use highwater_base::account::{Account, Need};
-use highwater_base::{ErrorCode, TopicId};
 use highwater_groups::Holder;
 use highwater_store::LogId;
 use highwater_transactions::call::Address;
@@ -153,14 +153,27 @@ impl QueueTable {
         );
     }
 
-    pub fn leave(&mut self, cx: &mut QueueContext<'_>, holder: Holder, group: &Arc<str>) {
-        let of_group = self
-            .by_name
-            .range((Arc::clone(group), (TopicId::ZERO, 0))..)
-            .take_while(|((it, _), _)| it == group);
-        for id in Vec::from_iter(of_group.map(|(_, id)| *id)) {
-            self.with(cx, id, |it, _, _| it.leave(holder));
+    /// Removes a session from the group's first queue from a partition on. Each further queue is a step of
+    /// its own, which precedes all other mail.
+    pub fn leave(
+        &mut self,
+        cx: &mut QueueContext<'_>,
+        holder: Holder,
+        group: Arc<str>,
+        from: Address,
+    ) {
+        let later = self.by_name.range((Arc::clone(&group), from)..);
+        let mut of_group = later.take_while(|((it, _), _)| *it == group);
+        let Some((_, &id)) = of_group.next() else {
+            return;
+        };
+
+        if let Some((&(_, next), _)) = of_group.next() {
+            cx.post
+                .inbox
+                .push_front(QueueMail::Leave(holder, group, next));
         }
+        self.with(cx, id, |it, _, _| it.leave(holder));
     }
 
     /// Does this turn's share of the scan.
