@@ -72,6 +72,7 @@ pub struct Shard {
     pub(crate) coordinators: Coordinators,
     pub(crate) owners: Owners,
     pub(crate) steering: Steering,
+    pub(crate) questions: ops::sliced::Questions,
     pub(crate) counter_report: CounterReport,
     /// Scratch space for the store's events.
     pub(crate) events: Vec<StoreEvent>,
@@ -171,6 +172,7 @@ impl Shard {
                 member: member.unwrap_or_default(),
             },
             steering: Steering::default(),
+            questions: Default::default(),
             counter_report: CounterReport::default(),
             events: Vec::new(),
         }

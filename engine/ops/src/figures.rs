@@ -35,7 +35,7 @@ pub enum Question {
     /// Its slowest produce requests of the last minutes.
     SlowRequests,
     /// Its share of the topics in name order from `from` on: at most `topics_max`, and no further
-    /// topic once `partitions_max` of its partitions were looked at.
+    /// topic once the page has `partitions_max` partitions, of any core.
     Topics {
         from: String,
         topics_max: usize,

@@ -13,11 +13,11 @@ use crate::figures::{
 use crate::time_lag;
 
 /// Groups a core looks at for one question.
-const GROUPS_PER_QUESTION_MAX: usize = 1024;
+const GROUPS_PER_QUESTION_MAX: usize = 256;
 /// Committed offsets in one answer of a core, after which it ends the page.
-const OFFSETS_PER_QUESTION_MAX: usize = 4096;
+const OFFSETS_PER_QUESTION_MAX: usize = 1024;
 /// Partitions a core looks up for one question.
-const MARKS_PER_QUESTION_MAX: usize = 4096;
+const MARKS_PER_QUESTION_MAX: usize = 1024;
 
 /// What a walk through all groups found.
 #[derive(Debug, Default)]

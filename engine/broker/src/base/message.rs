@@ -103,6 +103,8 @@ pub enum Message {
     Charges(Arc<[(u64, u64)]>),
     /// From the operations thread: a question, with the way back.
     Ops(Box<highwater_ops::OpenQuestion>),
+    /// From this same core: the next slice of such a question may run.
+    OpsSlice,
 }
 
 // A message and the tag of its envelope fit one slot of a ring. Box a variant that is larger.

@@ -1,6 +1,6 @@
 //! What this core reports to the operations thread: answers to its questions, copied out of the shard.
 //!
-//! Each answer is bounded by its question. Nothing here changes anything. The bounds are in `bounds`,
+//! `sliced` gives each question its turns. Nothing here changes anything. The bounds are in `bounds`,
 //! consumer groups in `groups`, other nodes in `cluster`.
 
 mod bounds;
@@ -8,6 +8,7 @@ mod cluster;
 mod damage;
 mod groups;
 mod inspection;
+pub(super) mod sliced;
 mod slow;
 #[cfg(test)]
 mod tests;
@@ -15,7 +16,6 @@ mod tests;
 use std::collections::BTreeMap;
 
 use highwater_base::{Now, Offset};
-use highwater_meta::Topic;
 use highwater_ops::figures::tier::CoreTier;
 use highwater_ops::figures::{
     ClientSoftware, ClosedConnections, ConnectionFigures, CoreFigures, PartitionFigures,
@@ -33,7 +33,7 @@ use crate::owners::scrubbing::scrub_figures;
 use crate::parts::coordinators::transactions::transaction_figures;
 use crate::shard::Shard;
 use crate::shard::ops::cluster::cluster_figures;
-use crate::shard::ops::damage::{damage_figures, offline_partition};
+use crate::shard::ops::damage::offline_partition;
 
 /// Kinds of client software a core reports by name.
 const SOFTWARE_MAX: usize = 64;
@@ -105,35 +105,32 @@ impl Shard {
         open: OpenQuestion,
         out: &mut Outbox<Message>,
     ) {
+        if open.question == Question::Core {
+            open.answer(Answer::Core(Box::new(self.core_figures(now, gauges))));
+        } else {
+            self.queue_question(gauges, open, out);
+        }
+    }
+
+    fn answer_in_one_slice(&mut self, now: Now, open: OpenQuestion, out: &mut Outbox<Message>) {
         let groups = &self.coordinators.groups;
         let answer = match &open.question {
             Question::Inspect(question) => match self.inspect(now, question) {
                 Some(found) => Answer::Found(found),
                 None => return self.owners.inbox.collector = Some(open),
             },
-            Question::Core => Answer::Core(Box::new(self.core_figures(now, gauges))),
+            Question::Core
+            | Question::Topics { .. }
+            | Question::Damage { .. }
+            | Question::Connections { .. } => {
+                unreachable!("it is answered at once, or has a draft")
+            }
             Question::SlowRequests => Answer::SlowRequests(slow::requests(&self.core, now)),
-            Question::Topics {
-                from,
-                topics_max,
-                partitions_max,
-            } => self.topic_figures(now, from, *topics_max, *partitions_max),
             Question::Partitions {
                 topic,
                 from,
                 partitions_max,
             } => self.partition_figures(topic, *from, *partitions_max),
-            Question::Connections { connections_max } => {
-                Answer::Connections(self.connection_figures(gauges, *connections_max))
-            }
-            Question::Damage {
-                from,
-                partitions_max,
-                listed_max,
-            } => {
-                let metadata = self.owners.metadata.log_id();
-                damage_figures(&self.core, metadata, from, *partitions_max, *listed_max)
-            }
             Question::Groups {
                 after,
                 groups_max,
@@ -272,54 +269,22 @@ impl Shard {
         named.collect()
     }
 
-    fn topic_figures(
-        &self,
-        now: Now,
-        from: &str,
-        topics_max: usize,
-        partitions_max: usize,
-    ) -> Answer {
-        let mut topics = Vec::new();
-        let mut looked_at = 0;
-        for topic in self.core.image.topics_from(from) {
-            if topics.len() >= topics_max || looked_at >= partitions_max {
-                let next = Some(topic.name.to_string());
-                return Answer::Topics { topics, next };
-            }
-            let figures = self.share_of(now, topic);
-            looked_at += figures.partitions as usize;
-            topics.push(figures);
+    /// One log's share of its topic.
+    fn share_of(&self, now: Now, log: LogId) -> TopicFigures {
+        let meter = self.core.logs[log].meter;
+        let compaction = self.policies.compaction.figures_of(&self.core, log);
+        TopicFigures {
+            name: String::new(),
+            partitions: 1,
+            segments: self.core.store.segments(log).count() as u64,
+            log_bytes: self.core.store.size_bytes(log),
+            records_in: meter.records_in,
+            bytes_in: meter.bytes_in,
+            records_out: meter.records_out,
+            bytes_out: meter.bytes_out,
+            compaction: compaction.map(Into::into),
+            transactions: transaction_figures(&self.core, now, log),
         }
-        Answer::Topics { topics, next: None }
-    }
-
-    /// This core's share of a topic.
-    fn share_of(&self, now: Now, topic: &Topic) -> TopicFigures {
-        let mut figures = TopicFigures {
-            name: topic.name.to_string(),
-            ..TopicFigures::default()
-        };
-        let entry = self.core.table.by_id(topic.id);
-        for (_, log) in entry.iter().flat_map(|entry| entry.local_logs()) {
-            let meter = self.core.logs[log].meter;
-            figures.add(&TopicFigures {
-                name: String::new(),
-                partitions: 1,
-                segments: self.core.store.segments(log).count() as u64,
-                log_bytes: self.core.store.size_bytes(log),
-                records_in: meter.records_in,
-                bytes_in: meter.bytes_in,
-                records_out: meter.records_out,
-                bytes_out: meter.bytes_out,
-                compaction: self
-                    .policies
-                    .compaction
-                    .figures_of(&self.core, log)
-                    .map(Into::into),
-                transactions: transaction_figures(&self.core, now, log),
-            });
-        }
-        figures
     }
 
     /// A page looks at `partitions_max` indexes of the topic, so it may be empty and yet not the last.
@@ -367,37 +332,40 @@ impl Shard {
         }
     }
 
+    /// The oldest connections, with the bytes in their send queues.
+    fn first_connections(&self, gauges: &CoreGauges, count: usize) -> Vec<(ConnectionId, usize)> {
+        let queues = BTreeMap::from_iter(gauges.send_queues.iter().copied());
+        let mut ids = Vec::from_iter(self.core.connections.iter().map(|(id, _)| id));
+        ids.sort_unstable();
+        let first = ids.into_iter().take(count);
+        first
+            .map(|id| (id, queues.get(&id).copied().unwrap_or(0)))
+            .collect()
+    }
+
+    /// `None` if the connection has left this core.
     fn connection_figures(
         &self,
-        gauges: &CoreGauges,
-        connections_max: usize,
-    ) -> Vec<ConnectionFigures> {
-        let queues: BTreeMap<ConnectionId, usize> = gauges.send_queues.iter().copied().collect();
-        let mut all: Vec<_> = self.core.connections.iter().collect();
-        all.sort_by_key(|(id, _)| *id);
-        let first = all
-            .into_iter()
-            .take(connections_max)
-            .map(|(id, connection)| {
-                let client = &connection.client;
-                let text = |address: Option<std::net::SocketAddr>| {
-                    address.map_or_else(String::new, |address| address.to_string())
-                };
-                let session = connection.session.as_ref();
-                ConnectionFigures {
-                    core: self.core.id.0,
-                    peer: text(client.info.map(|info| info.peer)),
-                    listener: text(client.info.map(|info| info.local)),
-                    client_id: String::from_utf8_lossy(client.id.as_deref().unwrap_or_default())
-                        .into_owned(),
-                    software: client.software.as_deref().cloned(),
-                    requests_in_flight: connection.requests_in_flight() as u64,
-                    pending_fetches: connection.fetches.len() as u64,
-                    session_partitions: session
-                        .map_or(0, |session| session.partition_count() as u64),
-                    send_queue_bytes: queues.get(&id).copied().unwrap_or(0) as u64,
-                }
-            });
-        first.collect()
+        id: ConnectionId,
+        send_queue_bytes: usize,
+    ) -> Option<ConnectionFigures> {
+        let connection = self.core.connections.get(id)?;
+        let client = &connection.client;
+        let text = |address: Option<std::net::SocketAddr>| {
+            address.map_or_else(String::new, |address| address.to_string())
+        };
+        let session = connection.session.as_ref();
+        Some(ConnectionFigures {
+            core: self.core.id.0,
+            peer: text(client.info.map(|info| info.peer)),
+            listener: text(client.info.map(|info| info.local)),
+            client_id: String::from_utf8_lossy(client.id.as_deref().unwrap_or_default())
+                .into_owned(),
+            software: client.software.as_deref().cloned(),
+            requests_in_flight: connection.requests_in_flight() as u64,
+            pending_fetches: connection.fetches.len() as u64,
+            session_partitions: session.map_or(0, |session| session.partition_count() as u64),
+            send_queue_bytes: send_queue_bytes as u64,
+        })
     }
 }

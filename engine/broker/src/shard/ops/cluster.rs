@@ -1,11 +1,14 @@
 //! What this core tells of its cluster: what metadata show to clients, counted when it is asked for.
 
+use std::ops::Range;
+
 use highwater_base::{CoreId, NodeId};
 use highwater_membership::version;
 use highwater_meta::Topic;
 use highwater_ops::figures::{ClusterFigures, ReplicaFigures};
 use highwater_replication::{HealthCondition, Liveness};
 
+use super::sliced::logs_among;
 use crate::core::Core;
 
 /// Core 0 tells it for the node. A standalone node has nothing to tell.
@@ -47,15 +50,14 @@ pub(super) fn cluster_figures(core: &Core) -> Option<ClusterFigures> {
     })
 }
 
-/// What the partitions of a topic have of their replicas.
-pub(super) fn replicas_of(core: &Core, topic: &Topic) -> ReplicaFigures {
+/// What some partitions of a topic have of their replicas.
+pub(super) fn replicas_of(core: &Core, topic: &Topic, partitions: Range<u32>) -> ReplicaFigures {
     let mut figures = ReplicaFigures::default();
     if core.id == CoreId(0) {
         let lacks_leader = |at: &u32| core.leading_broker(topic, *at).is_none();
-        figures.without_leader = (0..topic.partitions).filter(lacks_leader).count() as u64;
+        figures.without_leader = partitions.clone().filter(lacks_leader).count() as u64;
     }
-    let entry = core.table.by_id(topic.id);
-    for (partition, log) in entry.iter().flat_map(|entry| entry.local_logs()) {
+    for (partition, log) in logs_among(core, topic, partitions) {
         if core.check_leads(log).is_err() {
             continue;
         }
@@ -84,7 +86,8 @@ mod tests {
 
     fn replicas(test: &TestShard) -> ReplicaFigures {
         let topic = test.shard.core.image.topic(TOPIC);
-        replicas_of(&test.shard.core, topic.expect("it was created"))
+        let topic = topic.expect("it was created");
+        replicas_of(&test.shard.core, topic, 0..topic.partitions)
     }
 
     #[test]

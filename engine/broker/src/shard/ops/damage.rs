@@ -2,48 +2,39 @@
 //! marks were lost. Holes are looked up in the store each time: they may be found at any time. What
 //! partitions lack of their replicas is counted on the same way through them.
 
+use std::ops::Range;
+
 use highwater_meta::Topic;
-use highwater_ops::Answer;
 use highwater_ops::figures::{DamageFigures, DamagedPartition, PartitionFigures};
 use highwater_store::LogId;
 
+use super::cluster::replicas_of;
+use super::sliced::logs_among;
 use crate::core::Core;
 
-pub(super) fn damage_figures(
-    core: &Core,
-    metadata_log: Option<LogId>,
-    from: &str,
-    partitions_max: usize,
-    listed_max: usize,
-) -> Answer {
+/// The metadata log is no topic of the image.
+pub(super) fn damage_of_metadata(core: &Core, log: Option<LogId>) -> DamageFigures {
     let mut damage = DamageFigures::default();
-    let mut looked_at = 0;
-    // The metadata log is no topic of the image.
-    let metadata = metadata_log.filter(|_| from.is_empty());
-    if let Some(since_ms) = metadata.and_then(|log| disk_full_since_ms(core, log)) {
+    if let Some(since_ms) = log.and_then(|log| disk_full_since_ms(core, log)) {
         damage.add_full(1, Some(since_ms));
     }
-    for topic in core.image.topics_from(from) {
-        if looked_at >= partitions_max {
-            let next = Some(topic.name.to_string());
-            return Answer::Damage { damage, next };
-        }
-        looked_at += topic.partitions as usize;
-        let room = listed_max - damage.partitions.len();
-        damage.add(damage_of(core, topic, room), listed_max);
-        damage
-            .replicas
-            .add(&super::cluster::replicas_of(core, topic));
-    }
-    Answer::Damage { damage, next: None }
+    damage
 }
 
 fn disk_full_since_ms(core: &Core, log: LogId) -> Option<i64> {
     core.store.disk_full_since_ms(log, core.meters.now_ns())
 }
 
-fn damage_of(core: &Core, topic: &Topic, listed_max: usize) -> DamageFigures {
-    let mut damage = DamageFigures::default();
+pub(super) fn damage_of(
+    core: &Core,
+    topic: &Topic,
+    partitions: Range<u32>,
+    listed_max: usize,
+) -> DamageFigures {
+    let mut damage = DamageFigures {
+        replicas: replicas_of(core, topic, partitions.clone()),
+        ..DamageFigures::default()
+    };
     let Some(entry) = core.table.by_id(topic.id) else {
         return damage;
     };
@@ -60,11 +51,12 @@ fn damage_of(core: &Core, topic: &Topic, listed_max: usize) -> DamageFigures {
     };
     let mut full = DamageFigures::default();
     let (mut offline, mut with_holes, mut hole_offsets, mut unvouched) = (0, 0, 0, 0);
-    for (partition, reason) in entry.local_offline() {
+    let with_reason = |at: u32| Some((at, entry.offline_reason(at as i32)?));
+    for (partition, reason) in partitions.clone().filter_map(with_reason) {
         offline += 1;
         list(partition, Vec::new(), Some(reason.to_string()));
     }
-    for (partition, log) in entry.local_logs() {
+    for (partition, log) in logs_among(core, topic, partitions) {
         unvouched += u64::from(core.is_unverified(log));
         if let Some(since_ms) = disk_full_since_ms(core, log) {
             full.add_full(1, Some(since_ms));

@@ -33,12 +33,7 @@ impl Shard {
                     latencies: core.meters.latencies(),
                 }))
             }
-            Inspect::Shares(names) => Found::Shares(
-                names
-                    .iter()
-                    .filter_map(|it| Some(self.share_of(now, core.image.topic_by_name(it)?)))
-                    .collect(),
-            ),
+            Inspect::Shares(_) => unreachable!("it has a draft"),
             Inspect::GroupNames(after, topic) => self
                 .coordinators
                 .groups

@@ -4,7 +4,7 @@ use highwater_groups::{OFFSETS_TOPIC, offsets_partition};
 use highwater_ops::figures::slow::SlowRequest;
 use highwater_ops::figures::{CoreFigures, GroupDetail, GroupPlace, GroupsPage, NextRecord};
 use highwater_ops::{Answer, OpenQuestion, Question};
-use highwater_port::{CoreGauges, Outbox, Service};
+use highwater_port::{Command, CoreGauges, Outbox, Service};
 use highwater_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -33,7 +33,10 @@ fn ask(node: &mut TestNode, core: usize, question: Question) -> Answer {
         Message::Ops(Box::new(asked)),
         &mut out,
     );
-    answer.try_recv().expect("it is answered at once")
+    while let Some(Command::Continue(own, message)) = out.take_commands().pop() {
+        shard.on_message(now, own, message, &mut out);
+    }
+    answer.try_recv().expect("it needs only turns of its core")
 }
 
 fn figures(node: &mut TestNode, core: usize) -> CoreFigures {
@@ -185,6 +188,23 @@ fn the_timestamp_of_an_offset_is_that_of_its_record_and_not_of_its_batch() {
     assert_eq!(timestamps(0), [NextRecord::Unknown; 7]);
     let known = [30, 10, 20, 5, 50, 40].map(NextRecord::At);
     assert_eq!(timestamps(1), [&known[..], &[NextRecord::Absent]].concat());
+}
+
+#[test]
+fn the_slices_of_a_wide_topic_add_up_to_one_entry() {
+    let mut node = TestNode::new(2, &[("a", 2), ("b", 1200), ("c", 2)]);
+    let question = Question::Topics {
+        from: String::new(),
+        topics_max: 10,
+        partitions_max: 1000,
+    };
+    let Answer::Topics { topics, next } = ask(&mut node, 0, question) else {
+        panic!("not topics");
+    };
+
+    let found = Vec::from_iter(topics.iter().map(|it| (&*it.name, it.partitions)));
+    assert_eq!(found, [("a", 1), ("b", 600)]);
+    assert_eq!(next.as_deref(), Some("c"));
 }
 
 #[test]

@@ -79,6 +79,7 @@ impl Shard {
             Message::Tier => self.step_tiers(now, Input::Tick, out),
             Message::Checkpoint(node, envelope) => self.step_checkpoint(now, node, *envelope, out),
             Message::Bucket(done) => self.step_tiers(now, Input::Done(done), out),
+            Message::OpsSlice => self.step_questions(now, out),
             Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
                 unreachable!("it comes from the operations thread, or with a connection")
             }

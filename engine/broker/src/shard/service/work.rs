@@ -32,7 +32,7 @@ pub(super) fn of_message(message: &Message) -> Work {
         Message::LongResponse | Message::SliceReplies(_) | Message::SliceResponses(_) => {
             Work::Response
         }
-        Message::Ops(_) => Work::Monitoring,
+        Message::Ops(_) | Message::OpsSlice => Work::Monitoring,
         Message::Console(_)
         | Message::BadRange { .. }
         | Message::Found(..)
