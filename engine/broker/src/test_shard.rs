@@ -60,6 +60,7 @@ impl TestShard {
             node: NodeIdentity {
                 bucket: None,
                 client_state: Default::default(),
+                store_totals: Default::default(),
                 has_mirrors: Default::default(),
                 security: Default::default(),
                 cluster_id: ClusterId([1; 16]),

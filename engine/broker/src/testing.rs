@@ -123,6 +123,7 @@ impl TestNode {
         let node = NodeIdentity {
             bucket: None,
             client_state: Default::default(),
+            store_totals: Default::default(),
             has_mirrors: Default::default(),
             security: Default::default(),
             cluster_id: ClusterId([1; 16]),

@@ -45,6 +45,7 @@ impl TestDirectory {
         let identity = NodeIdentity {
             bucket: None,
             client_state: Default::default(),
+            store_totals: Default::default(),
             has_mirrors: Default::default(),
             security: Default::default(),
             cluster_id: ClusterId([1; 16]),

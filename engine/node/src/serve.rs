@@ -60,6 +60,7 @@ pub fn serve(
     let mut identity = NodeIdentity {
         bucket: crate::bucket::start(&config, cpus.cores, Arc::clone(&running))?,
         client_state: Default::default(),
+        store_totals: Default::default(),
         has_mirrors: Default::default(),
         cluster_id: superblock.cluster_id,
         advertised: security.advertised,

@@ -303,6 +303,7 @@ impl Node {
             identity: NodeIdentity {
                 bucket: Some(jobs),
                 client_state: Default::default(),
+                store_totals: Default::default(),
                 has_mirrors: Default::default(),
                 security: Default::default(),
                 cluster_id: superblock.cluster_id,

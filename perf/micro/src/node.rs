@@ -295,6 +295,7 @@ fn new_shard(
         node: NodeIdentity {
             bucket: None,
             client_state: Default::default(),
+            store_totals: Default::default(),
             has_mirrors: Default::default(),
             security: Default::default(),
             cluster_id: CLUSTER,

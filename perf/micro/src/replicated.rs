@@ -75,6 +75,7 @@ fn start(
         identity: NodeIdentity {
             bucket: None,
             client_state: Default::default(),
+            store_totals: Default::default(),
             has_mirrors: Default::default(),
             security: Default::default(),
             cluster_id: CLUSTER,

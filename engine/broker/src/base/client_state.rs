@@ -29,10 +29,6 @@ pub struct Totals {
     transactional_id_bytes: Total,
     producer_bytes: Total,
     aborted_bytes: Total,
-    /// The disk space for acknowledged records whose files do not exist yet.
-    pub owed_bytes: Total,
-    /// The bytes of large appends on their way to the disk.
-    pub writing_bytes: Total,
 }
 
 /// Each of the [`Totals`] with its configured limit.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use highwater_base::allowance::Total;
 use highwater_base::{ClusterId, CoreId};
 use highwater_meta::config::listeners::PLAINTEXT;
 use highwater_meta::config::{Advertise, NodeConfig};
@@ -31,8 +32,18 @@ pub struct NodeIdentity {
     pub bucket: Option<Arc<dyn highwater_tiering::host::Runner>>,
     /// How much state of clients all cores hold.
     pub client_state: crate::base::client_state::Totals,
+    pub store_totals: StoreTotals,
     /// The copier's thread sleeps until this is set.
     pub has_mirrors: Arc<std::sync::OnceLock<()>>,
+}
+
+/// The counters that the stores of a node's cores share.
+#[derive(Clone, Debug, Default)]
+pub struct StoreTotals {
+    /// The disk space for acknowledged records whose files do not exist yet.
+    pub owed_bytes: Total,
+    /// The bytes of large appends on their way to the disk.
+    pub writing_bytes: Total,
 }
 
 /// A broker as clients see it: the node, or in direct mode one of its cores.
