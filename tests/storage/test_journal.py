@@ -147,6 +147,22 @@ def test_a_missing_journal_stops_the_node_and_loses_nothing(args, directory):
         assert count_refused(broker, end) == 0
 
 
+def test_doctor_checks_the_configured_journal_directory(args, directory):
+    own, config = directory / "own", directory / "node.toml"
+    config.write_text(f'journal_dir = "{own}"\n')
+
+    def doctor():
+        words = ("doctor", "--config", config, "--data-dir", directory / "data")
+        return commands.run(args.binary, *words).stdout
+
+    assert re.search("PROBLEM +journal directory.*mount", doctor())
+    own.mkdir()
+    assert re.search("ok +journal directory.*journal barrier", doctor(), re.DOTALL)
+    assert not list(own.iterdir())
+    (own / "other").touch()
+    assert "choose an empty directory" in doctor()
+
+
 def test_no_other_node_and_no_copy_takes_a_journal(args, directory):
     data_dir, own = directory / "data", directory / "own"
     own.mkdir()

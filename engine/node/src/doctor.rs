@@ -5,6 +5,7 @@ mod bucket;
 mod build;
 mod device;
 mod hiccups;
+mod journal;
 mod measure;
 mod security;
 mod trial;
@@ -29,7 +30,7 @@ pub struct DoctorArgs {
     /// The data directory to check, or where it will be.
     #[arg(long, value_name = "DIR", default_value = "highwater-data")]
     pub data_dir: PathBuf,
-    /// Also check the CPU and security settings of this configuration file.
+    /// Also check the CPU, journal and security settings of this configuration file.
     #[arg(short, long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Also check a client's certificate chain, in PEM, against each listener with client_auth.
@@ -426,13 +427,15 @@ pub fn run(args: &DoctorArgs) -> ExitCode {
     // The check of security reports an invalid configuration.
     let config = crate::configuration::load(args.config.as_deref(), &[])
         .or_else(|_| NodeConfig::load(None, [], &[]));
-    let cpus = CpuChoice::of_node(&config.expect("the defaults are valid"), &args.data_dir);
+    let config = config.expect("the defaults are valid");
+    let cpus = CpuChoice::of_node(&config, &args.data_dir);
     // Before any other thread starts, so that the measurement receives the signals.
     let measured = args
         .measure
         .then(|| measure::run(&args.data_dir, &cpus, Duration::from_secs(args.seconds)));
     let mut checks = vec![check_kernel(), check_io_uring()];
     checks.extend(check_disk(&args.data_dir));
+    checks.extend(journal::checks(&config, &args.data_dir, cpus.cores));
     checks.push(check_limits(cpus.cores));
     checks.push(check_memory(cpus.cores));
     checks.push(ok("shards", cpus.to_string()));

@@ -66,18 +66,10 @@ impl JournalDir {
         data_dir: &Path,
         data: &DiskProbe,
     ) -> Result<Option<JournalDir>, Box<dyn Error>> {
-        // The node does not create it, because its device may not be mounted.
-        let target = wanted
-            .canonicalize()
-            .map_err(|error| format!("{error}; mount its device, or create the directory"))?;
-        let path = data_dir.join(DIRECTORY);
-        if path.canonicalize().is_ok_and(|it| it == target) {
+        let Some(target) = new_target(wanted, data_dir)? else {
             return Ok(None);
-        }
-        if target.starts_with(data_dir.canonicalize()?) {
-            return Err("it is within data_dir; choose a directory outside".into());
-        }
-        require_journal_or_empty(&target)?;
+        };
+        let path = data_dir.join(DIRECTORY);
         let journal = JournalDir::examine(&target, data_dir, data)?;
 
         if let Ok(former) = path.read_link() {
@@ -115,13 +107,7 @@ impl JournalDir {
         }
 
         let probe = highwater_reactor::probe_disk(path)?;
-        if let (None, Some(found)) = (&data.buffered, &probe.buffered) {
-            return Err(format!(
-                "it has no direct I/O: {}; use a plain directory of ext4 or XFS",
-                found.why
-            )
-            .into());
-        }
+        require_direct_io(&probe, data)?;
         if !path.canonicalize()?.starts_with(data_dir.canonicalize()?) {
             reserve_for(data_dir, path)?;
         }
@@ -137,6 +123,52 @@ impl JournalDir {
             _lock: Some(directory),
         })
     }
+}
+
+/// Checks that `journal/` may point at `wanted`, and resolves that; `None` if it points there already.
+pub(crate) fn new_target(
+    wanted: &Path,
+    data_dir: &Path,
+) -> Result<Option<PathBuf>, Box<dyn Error>> {
+    // The node does not create it, because its device may not be mounted.
+    let target = wanted
+        .canonicalize()
+        .map_err(|error| format!("{error}; mount its device, or create the directory"))?;
+    if data_dir
+        .join(DIRECTORY)
+        .canonicalize()
+        .is_ok_and(|it| it == target)
+    {
+        return Ok(None);
+    }
+
+    if data_dir.exists() && target.starts_with(data_dir.canonicalize()?) {
+        return Err("it is within data_dir; choose a directory outside".into());
+    }
+    require_journal_or_empty(&target)?;
+    Ok(Some(target))
+}
+
+/// The journal needs direct I/O if the data directory has it.
+pub(crate) fn require_direct_io(
+    journal: &DiskProbe,
+    data: &DiskProbe,
+) -> Result<(), Box<dyn Error>> {
+    if let (None, Some(found)) = (&data.buffered, &journal.buffered) {
+        let why = &found.why;
+        return Err(
+            format!("it has no direct I/O: {why}; use a plain directory of ext4 or XFS").into(),
+        );
+    }
+    Ok(())
+}
+
+/// The free space of a journal's device, and the space that its files hold.
+pub(crate) fn usable_bytes(directory: &Path) -> std::io::Result<u64> {
+    let volume = rustix::fs::statvfs(directory)?;
+    let files = OsBootDisk::new(directory, false).list("");
+    let held_bytes: u64 = files.iter().flatten().map(|it| it.size_bytes).sum();
+    Ok(held_bytes + volume.f_bavail * volume.f_frsize)
 }
 
 /// A startup removes files that are named like those of a journal.
@@ -155,13 +187,9 @@ fn require_journal_or_empty(directory: &Path) -> Result<(), Box<dyn Error>> {
 
 /// A core that finds no space for its file works without a journal, and nothing else would show that.
 pub(crate) fn warn_of_little_space(config: &NodeConfig, cores: usize) {
-    let Ok(volume) = rustix::fs::statvfs(config.data_dir.join(DIRECTORY)) else {
+    let Ok(usable_bytes) = usable_bytes(&config.data_dir.join(DIRECTORY)) else {
         return;
     };
-    let files = OsBootDisk::new(&config.data_dir, false).list(DIRECTORY);
-    let held_bytes: u64 = files.iter().flatten().map(|it| it.size_bytes).sum();
-
-    let usable_bytes = held_bytes + volume.f_bavail * volume.f_frsize;
     let needed_bytes = config.journal_bytes.saturating_mul(cores as u64);
     if usable_bytes < needed_bytes {
         tracing::warn!(
