@@ -258,28 +258,35 @@ impl Draft {
     /// The partitions that have changed.
     pub async fn into_moves(mut self) -> Vec<Move> {
         let mut moves = Vec::new();
-        for Row {
-            topic,
-            nodes,
-            original,
-        } in std::mem::take(&mut self.rows)
-        {
-            let to = nodes.iter().map(|it| self.nodes[*it].id);
-            if to.clone().ne(original.replicas.iter().copied()) {
-                let copies = to
-                    .clone()
-                    .filter(|it| !original.replicas.contains(it))
-                    .count();
-                moves.push(Move {
-                    topic: self.topics[topic].0.clone(),
-                    partition: original.index,
-                    to: to.collect(),
-                    from: original.replicas,
-                    bytes: original.bytes.saturating_mul(copies as u64),
-                });
-            }
-            self.pace(COPY_WORK).await;
+        let mut rows = std::mem::take(&mut self.rows).into_iter();
+        while rows.len() > 0 {
+            // glibc merges freed small blocks at the next large allocation. Without this one, it would
+            // merge those of all rows in the last step.
+            let slice = Vec::from_iter(rows.by_ref().take(SLICE_WORK / COPY_WORK));
+            let work = slice.len() * COPY_WORK;
+            moves.extend(slice.into_iter().filter_map(|row| self.move_of(row)));
+            self.pace(work).await;
         }
         moves
+    }
+
+    fn move_of(&self, row: Row) -> Option<Move> {
+        let original = row.original;
+        let to = row.nodes.iter().map(|it| self.nodes[*it].id);
+        if to.clone().eq(original.replicas.iter().copied()) {
+            return None;
+        }
+
+        let copies = to
+            .clone()
+            .filter(|it| !original.replicas.contains(it))
+            .count();
+        Some(Move {
+            topic: self.topics[row.topic].0.clone(),
+            partition: original.index,
+            to: to.collect(),
+            from: original.replicas,
+            bytes: original.bytes.saturating_mul(copies as u64),
+        })
     }
 }
