@@ -25,6 +25,7 @@ use highwater_base::{CoreId, NodeId, Offset, PartitionIndex, TopicId};
 use highwater_consensus::Partition;
 use highwater_membership::{Change, Cluster, Record, core_of_slot};
 
+pub use self::snapshot::SnapshotPart;
 use super::METADATA_TOPIC;
 use super::record::MetadataRecord;
 use crate::config::broker::{DynamicConfig, Layer};

@@ -1,7 +1,7 @@
 //! The image as records: what they repeat may go from the metadata log. They are for who begins with them;
 //! an image that has seen what is before them passes them over.
 
-use highwater_base::NodeId;
+use highwater_base::{NodeId, TopicId};
 use highwater_consensus::Assignment;
 use highwater_membership::{Record, version};
 
@@ -9,11 +9,51 @@ use super::{Image, Topic};
 use crate::config::broker::Layer;
 use crate::record::{MetadataRecord, PlacedPartition, Voters};
 
+/// The position in a snapshot that is taken in parts.
+#[derive(Clone, Copy, Debug)]
+pub enum SnapshotPart {
+    Head,
+    Topic(TopicId),
+    Tail,
+}
+
 impl Image {
     /// The records that rebuild this image from nothing.
     #[must_use]
     pub fn snapshot(&self) -> Vec<MetadataRecord> {
-        let mut records = vec![MetadataRecord::SnapshotBegin];
+        let mut records = Vec::new();
+        let mut next = Some(SnapshotPart::Head);
+        while let Some(part) = next {
+            next = self.snapshot_part(part, &mut records);
+        }
+        records
+    }
+
+    /// Adds the records of one part, and returns the next. The image must not change between two parts.
+    pub fn snapshot_part(
+        &self,
+        part: SnapshotPart,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Option<SnapshotPart> {
+        let next = match part {
+            SnapshotPart::Head => {
+                self.snapshot_head(records);
+                self.topics.first_key_value()
+            }
+            SnapshotPart::Topic(id) => {
+                self.snapshot_topic(&self.topics[&id], records);
+                self.topics.range(id..).nth(1)
+            }
+            SnapshotPart::Tail => {
+                self.snapshot_tail(records);
+                return None;
+            }
+        };
+        Some(next.map_or(SnapshotPart::Tail, |(id, _)| SnapshotPart::Topic(*id)))
+    }
+
+    fn snapshot_head(&self, records: &mut Vec<MetadataRecord>) {
+        records.push(MetadataRecord::SnapshotBegin);
         let version = self.cluster.version();
         records.extend(
             (version > version::OLDEST).then_some(MetadataRecord::VersionFinalized { version }),
@@ -31,21 +71,25 @@ impl Image {
                 config: config.to_vec(),
             });
         }
-        for topic in self.topics.values() {
-            records.extend(self.tiers.records_of(topic.id));
-            records.extend(self.placement(topic));
-            records.push(MetadataRecord::Topic {
-                topic_id: topic.id.0,
-                name: topic.name.to_string(),
-                partitions: topic.partitions,
-                core_slot_base: topic.core_slot_base,
-                config: topic.overrides.clone(),
-            });
-            records.extend(self.leaders(topic));
-            records.extend(self.changed_voters(topic));
-            records.extend(self.unclean_epochs(topic));
-            records.extend(self.deletions(topic));
-        }
+    }
+
+    fn snapshot_topic(&self, topic: &Topic, records: &mut Vec<MetadataRecord>) {
+        records.extend(self.tiers.records_of(topic.id));
+        records.extend(self.placement(topic));
+        records.push(MetadataRecord::Topic {
+            topic_id: topic.id.0,
+            name: topic.name.to_string(),
+            partitions: topic.partitions,
+            core_slot_base: topic.core_slot_base,
+            config: topic.overrides.clone(),
+        });
+        records.extend(self.leaders(topic));
+        records.extend(self.changed_voters(topic));
+        records.extend(self.unclean_epochs(topic));
+        records.extend(self.deletions(topic));
+    }
+
+    fn snapshot_tail(&self, records: &mut Vec<MetadataRecord>) {
         records.push(MetadataRecord::ProducerIds {
             next: self.next_producer_id,
         });
@@ -53,7 +97,6 @@ impl Image {
         records.extend(self.balancing());
         records.extend(self.nodes());
         records.push(MetadataRecord::SnapshotEnd);
-        records
     }
 
     /// Whether a record changes nothing because of where it is: in a snapshot of what is known, or behind
@@ -72,8 +115,9 @@ impl Image {
     }
 
     fn assignments<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = &'a Assignment> {
-        let partitions = 0..topic.partitions;
-        partitions.filter_map(|partition| self.cluster.partition(topic.partition(partition)))
+        let end = topic.partition(topic.partitions);
+        let partitions = self.cluster.partitions_from(topic.partition(0));
+        partitions.map_while(move |(partition, assignment)| (partition < end).then_some(assignment))
     }
 
     /// Where the partitions of a topic are. On a node alone nothing says that.

@@ -6,10 +6,11 @@
 //! Only an empty node can load a snapshot from another node. One that was away for too long restarts to
 //! load it.
 
-use highwater_base::Offset;
 use highwater_base::mutants::mutant;
-use highwater_meta::MetadataRecord;
+use highwater_base::{Offset, Timestamp};
+use highwater_meta::image::SnapshotPart;
 use highwater_meta::record::BatchEncoder;
+use highwater_meta::{Image, MetadataRecord};
 
 use super::backlog::slice_records;
 use super::log::MetadataLog;
@@ -30,8 +31,28 @@ const DISCARDED_MAX: u32 = 8;
 struct Draft {
     /// The end of the log whose image it repeats. All of that is committed.
     at: Offset,
+    /// The rest of the current part, and the part after it.
     left: std::vec::IntoIter<MetadataRecord>,
+    next: Option<SnapshotPart>,
     encoder: BatchEncoder,
+}
+
+impl Draft {
+    /// Encodes at most `count` records, and returns whether the snapshot is complete.
+    fn encode(&mut self, image: &Image, count: usize, now_ms: Timestamp) -> bool {
+        for _ in 0..count {
+            if let Some(record) = self.left.next() {
+                self.encoder.push(&record, now_ms);
+            } else if let Some(part) = self.next {
+                let mut records = Vec::new();
+                self.next = image.snapshot_part(part, &mut records);
+                self.left = records.into_iter();
+            } else {
+                return true;
+            }
+        }
+        false
+    }
 }
 
 /// See the module.
@@ -90,7 +111,8 @@ impl Snapshots {
         }
         self.draft = Some(Box::new(Draft {
             at: end,
-            left: image.snapshot().into_iter(),
+            left: Default::default(),
+            next: Some(SnapshotPart::Head),
             encoder: BatchEncoder::default(),
         }));
         self.continue_draft(cx, log);
@@ -110,10 +132,7 @@ impl Snapshots {
             true => slice_records(cx.core),
             false => usize::MAX,
         };
-        for record in draft.left.by_ref().take(count) {
-            draft.encoder.push(&record, cx.now.wall_ms);
-        }
-        if draft.left.len() > 0 {
+        if !draft.encode(&cx.core.image, count, cx.now.wall_ms) {
             self.not_before_ns = cx.now.plus_ms(SLICE_MS);
             self.draft = Some(draft);
             return;
