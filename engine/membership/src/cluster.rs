@@ -309,6 +309,11 @@ impl Cluster {
         self.finalized.unwrap_or(version::OLDEST)
     }
 
+    /// Allocates the memory for `count` more partitions of a topic at once.
+    pub fn reserve(&mut self, topic: TopicId, count: usize) {
+        self.partitions.reserve(topic, count);
+    }
+
     /// There is a new partition. Nothing was ever written to it, so any of its replicas may lead first.
     pub fn create(
         &mut self,

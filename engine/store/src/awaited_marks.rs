@@ -28,6 +28,8 @@ pub(crate) enum AwaitedMark {
     Base,
     /// What a dropped log has left may be cleared away.
     Dropped,
+    /// The next [`Store::flush_marks_early`] may cause a flush.
+    Early,
 }
 
 /// Marks on their way.
@@ -74,6 +76,14 @@ impl AwaitedMarks {
 }
 
 impl Store {
+    /// Writes the marks of a log, and all others, with this turn, unless awaited marks are under way. A
+    /// host that creates or drops thousands of logs thus keeps their marks out of one long turn.
+    pub fn flush_marks_early(&mut self, log: LogId) {
+        if self.awaited_marks.is_idle() {
+            self.awaited_marks.push(log, AwaitedMark::Early);
+        }
+    }
+
     /// One durable flush for all marks recorded since the last one.
     pub(crate) fn flush_awaited_marks(&mut self) {
         self.record_log_starts();
@@ -137,6 +147,7 @@ impl Store {
                     self.generation_reset(now, log);
                 }
                 AwaitedMark::Base => self.swap_generation(now, log),
+                AwaitedMark::Early => {}
                 AwaitedMark::Dropped => unreachable!("its id is free when this is done"),
             }
         }

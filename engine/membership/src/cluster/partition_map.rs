@@ -50,12 +50,13 @@ impl<T> PartitionMap<T> {
         find(rows, index).ok().map(|at| &mut rows[at].1)
     }
 
+    pub fn reserve(&mut self, topic: TopicId, count: usize) {
+        self.topics.entry(topic).or_default().reserve_exact(count);
+    }
+
     /// Panics if the map has the partition.
     pub fn insert(&mut self, partition: Partition, value: T) {
-        let rows = self
-            .topics
-            .entry(partition.0)
-            .or_insert_with(|| Vec::with_capacity(1));
+        let rows = self.topics.entry(partition.0).or_default();
         let Err(at) = find(rows, partition.1) else {
             panic!("{partition:?} is created once");
         };

@@ -18,6 +18,7 @@ impl Image {
                 min_insync,
                 partitions,
             } => {
+                self.cluster.reserve(TopicId(*topic_id), partitions.len());
                 for (index, placed) in (*first..).zip(partitions) {
                     let partition = (TopicId(*topic_id), PartitionIndex(index as i32));
                     self.place(partition, placed, *min_insync as usize);

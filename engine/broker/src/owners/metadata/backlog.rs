@@ -129,6 +129,13 @@ impl Backlog {
         self.affected = None;
     }
 
+    /// If so many partitions exceed a slice, even the first of them is deferred.
+    pub fn expect(&mut self, core: &Core, partitions: usize) {
+        if partitions > slice_partitions(core) {
+            self.affected = self.affected.max(Some(partitions));
+        }
+    }
+
     /// Adds a job and returns true, unless the work has to be done together with its record.
     pub fn defer(
         &mut self,

@@ -75,13 +75,15 @@ impl Replicas {
                 continue;
             };
 
-            let count = job.partitions.len().min(room);
+            // Closing a log takes twice as long, because it also removes a directory.
+            let cost = 1 + usize::from(matches!(job.action, Action::Close { .. }));
+            let count = job.partitions.len().min(room.div_ceil(cost));
             let from = job.partitions.start;
             job.partitions.start += count as u32;
             self.perform(cx, &mut job.action, &topic, from..job.partitions.start);
 
             // Each topic costs this core as much as a log, even if it has none here.
-            room = room.saturating_sub(count + cx.core.cores);
+            room = room.saturating_sub(count * cost + cx.core.cores);
             if !job.partitions.is_empty() {
                 backlog.jobs.push_front(job);
             }
@@ -96,7 +98,12 @@ impl Replicas {
         partitions: Range<u32>,
     ) {
         match action {
-            Action::Open => self.create_logs(cx, topic, partitions),
+            Action::Open => {
+                self.create_logs(cx, topic, partitions.clone());
+                if let Some((_, log)) = logs_of(cx.core, topic, partitions).first() {
+                    cx.core.store.flush_marks_early(*log);
+                }
+            }
             Action::Configure => {
                 if partitions.start == 0 {
                     cx.core.table.put(&cx.core.image, topic, &[]);
@@ -117,7 +124,8 @@ impl Replicas {
                 let quarantine = quarantine_entry(cx, Reason::Deleted, topic.id, *decided_ms);
                 let logs = logs_of(cx.core, topic, partitions);
                 let mut has_data = false;
-                for (number, _) in &logs {
+                for (number, log) in &logs {
+                    cx.core.store.flush_marks_early(*log);
                     has_data |= remove(cx, topic, *number, quarantine);
                 }
                 let closed = logs.iter().map(|(number, _)| *number);
@@ -146,6 +154,7 @@ fn keeps_kind(core: &Core, topic: &Topic) -> bool {
 }
 
 fn follow_defaults(cx: &mut Context<'_>, backlog: &mut Backlog) {
+    backlog.expect(cx.core, cx.core.image.partition_count());
     let all = cx.core.image.topics_by_id().into_iter();
     let at_once = all.filter(|topic| {
         // No default begins or ends tiering or an import.
