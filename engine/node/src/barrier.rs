@@ -56,6 +56,14 @@ pub fn choose(probe: &DiskProbe) -> BarrierChoice {
     }
 }
 
+/// Whether a durable write has no cache to flush. Only speed depends on it.
+#[must_use]
+pub fn is_uncached(probe: &DiskProbe) -> bool {
+    probe.buffered.is_none()
+        && probe.device.write_cache == WriteCache::WriteThrough
+        && through(probe).is_ok()
+}
+
 /// Nothing to flush, also below; or the part of which that is not known.
 fn through(probe: &DiskProbe) -> Result<BarrierChoice, String> {
     let parts = &probe.device.parts;

@@ -93,6 +93,7 @@ pub struct ShardFactory {
     superblock: Mutex<Superblock>,
     barrier: Barrier,
     journal_barrier: Option<Barrier>,
+    is_journal_uncached: bool,
     /// Only in a cluster of several nodes.
     cluster: Option<ClusterStart>,
     direct_io: bool,
@@ -181,6 +182,7 @@ impl ShardFactory {
                 .own_device
                 .as_ref()
                 .map(|it| barrier::choose(it).barrier),
+            is_journal_uncached: barrier::is_uncached(journal.own_device.as_ref().unwrap_or(probe)),
             direct_io: probe.buffered.is_none(),
             handoff: MetadataHandoff::default(),
             recovered: AtomicUsize::new(0),
@@ -237,6 +239,7 @@ impl ShardFactory {
             has_served: self.has_served,
             barrier: self.barrier,
             journal_barrier: self.journal_barrier,
+            is_journal_uncached: self.is_journal_uncached,
             now: started,
             seeds: [random(), random(), random()],
             metadata_records_max: METADATA_RECORDS_MAX,

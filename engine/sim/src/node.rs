@@ -316,6 +316,7 @@ impl Node {
             has_served,
             barrier: self.device.0,
             journal_barrier: None,
+            is_journal_uncached: self.device.1 == Device::WriteThrough,
             now,
             seeds: {
                 let (first, second) = (prng.next_u64(), prng.next_u64());

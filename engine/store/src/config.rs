@@ -27,6 +27,8 @@ pub struct StoreConfig {
     pub barrier: Barrier,
     /// Set if the journal is on another device, whose writes flush nothing of this one.
     pub journal_barrier: Option<Barrier>,
+    /// The journal's device has no cache to flush, even if its filesystem needs a barrier for each write.
+    pub is_journal_uncached: bool,
     /// Progress marks reach the ledger at most this long after the acknowledgement...
     pub ledger_lag_ms: u64,
     /// ...or after this many appended bytes.
@@ -70,6 +72,7 @@ impl Default for StoreConfig {
             tail_cache_bytes: 64 << 20,
             barrier: Barrier::DeviceFlush,
             journal_barrier: None,
+            is_journal_uncached: false,
             ledger_lag_ms: 10,
             ledger_lag_bytes: 1 << 20,
             barriers_in_flight_max: 2,

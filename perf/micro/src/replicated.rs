@@ -87,6 +87,7 @@ fn start(
         ledgers: &ledgers,
         has_served: false,
         journal_barrier: None,
+        is_journal_uncached: false,
         barrier: Barrier::DeviceFlush,
         now,
         seeds: [id as u64; 3],

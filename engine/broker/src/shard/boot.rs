@@ -149,6 +149,8 @@ pub struct BootFacts<'a> {
     pub barrier: Barrier,
     /// Set if the journal is on another device.
     pub journal_barrier: Option<Barrier>,
+    /// The journal's device has no cache to flush, even if its filesystem needs a barrier for each write.
+    pub is_journal_uncached: bool,
     pub now: Now,
     /// Fresh randomness: for the ids of topics, for those of group members, and for compaction.
     pub seeds: [u64; 3],

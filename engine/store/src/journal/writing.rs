@@ -148,8 +148,8 @@ impl Store {
         if long.count() < self.config.barriers_in_flight_max {
             return Some(WRITE_BLOCKS_MAX);
         }
-        let has_place =
-            under_way.len() < WRITE_THROUGH_FLIGHTS_MAX && self.is_journal_write_through();
+        let overlaps = self.config.is_journal_uncached || self.is_journal_write_through();
+        let has_place = overlaps && under_way.len() < WRITE_THROUGH_FLIGHTS_MAX;
         has_place.then_some(SHORT_WRITE_BLOCKS_MAX)
     }
 

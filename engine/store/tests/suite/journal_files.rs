@@ -158,6 +158,20 @@ fn the_journals_own_device_decides_how_it_is_written() {
 }
 
 #[test]
+fn writes_overlap_without_a_cache_even_if_each_is_its_own_barrier() {
+    let (mut world, log) = warm(StoreConfig {
+        barrier: Barrier::PerWrite,
+        is_journal_uncached: true,
+        ..config()
+    });
+    for _ in 0..20 {
+        world.append(log, &Batch::of(1, 10)).expect("room");
+        world.end_turn();
+    }
+    assert_eq!(durable_writes(&world), [true; 16]);
+}
+
+#[test]
 fn a_flush_of_another_device_does_not_confirm_the_marks() {
     for journal_barrier in [None, Some(Barrier::DeviceFlush)] {
         let (mut world, log) = warm(StoreConfig {

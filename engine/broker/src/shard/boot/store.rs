@@ -38,6 +38,7 @@ impl BootFacts<'_> {
             tail_cache_bytes: config.tail_cache_mb << 20,
             barrier: self.barrier,
             journal_barrier: self.journal_barrier,
+            is_journal_uncached: self.is_journal_uncached,
             ledger_lag_ms: config.ledger_lag_ms,
             ledger_lag_bytes: config.ledger_lag_bytes,
             barriers_in_flight_max: config.barriers_in_flight_max,
