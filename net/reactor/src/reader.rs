@@ -158,10 +158,7 @@ async fn run<S: Service>(
         core.stalls
             .note(&connection.large_frame, buffer.large_frame_bytes());
         buffer.offer(|head, len| core.ask(|it| it.divert(now(), connection.id, head, len)));
-        if limit_read(&core, &connection, &mut buffer) {
-            slices::wait(&core, &next_slice).await;
-            core.slices.use_up();
-        }
+        await_read_slice(&core, connection.info.class, &mut buffer, &next_slice).await;
         let result;
         match &mut decryptor {
             None => (result, buffer) = stream.read(buffer).await,
@@ -191,30 +188,30 @@ async fn run<S: Service>(
     }
     budget.trim(lease, 0);
     budget.with_pool(|pool| pool.put(buffer.into_memory()));
+    stop_writer(&connection).await;
+    drop(stream);
+}
+
+async fn stop_writer<M>(connection: &Connection<M>) {
     connection.ended.set(true);
     connection.writer.set();
     // The writer sees it at the end of what it waits for, a shut socket or a page.
     while connection.writer_busy.get() {
         connection.reader.wait().await;
     }
-    drop(stream);
 }
 
-/// Keeps the next read of a client short while the core has small appends. Returns whether it is a part of
-/// a large request, and so waits for a slice: many connections would otherwise copy megabytes in one turn.
-fn limit_read<S: Service>(
+/// Limits the next read, and waits for a slice if it is a part of a large request.
+async fn await_read_slice<S: Service>(
     core: &Core<S>,
-    connection: &Connection<S::Message>,
+    class: ConnectionClass,
     buffer: &mut ReceiveBuffer,
-) -> bool {
-    let is_limited = connection.info.class == ConnectionClass::Client
-        && core.device.has_small_appends(core.last_activity_ns.get());
-    buffer.read_bytes_max = if is_limited {
-        slices::SLICE_BYTES
-    } else {
-        usize::MAX
-    };
-    is_limited && buffer.large_frame_bytes() > Some(slices::SLICE_BYTES / 2)
+    next_slice: &Rc<Signal>,
+) {
+    buffer.read_bytes_max = slices::transfer_bytes_max(core, class);
+    if slices::is_bulk(core, class, buffer.large_frame_bytes().unwrap_or(0)) {
+        slices::wait_to_transfer(core, next_slice).await;
+    }
 }
 
 /// Waits until the connection holds `bytes` of receive memory. False if it closes first.

@@ -1,14 +1,14 @@
 //! Work that can wait runs in slices of time, and the core serves new inputs between two of them.
 //!
 //! That is a client's request that is not urgent, and each step of a background job. Beside small appends
-//! it is also each read of a client's large request. Disk completions, peers and urgent requests never wait
-//! here, so one slice of each kind at most is ahead of them.
+//! it is also each part of a client's large request or response. Disk completions, peers and urgent
+//! requests never wait here, so one slice of each kind at most is ahead of them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use highwater_port::Service;
+use highwater_port::{ConnectionClass, Service};
 
 use crate::clock::monotonic_ns;
 use crate::core_state::Core;
@@ -17,13 +17,13 @@ use crate::signal::{Signal, yield_now};
 
 /// A slice ends with the step that passes this time.
 pub(crate) const SLICE_NS: u64 = 250_000;
-/// The most that a core receives in one slice.
-pub(crate) const SLICE_BYTES: usize = 128 << 10;
+/// The most that a core receives or sends in one slice.
+const SLICE_BYTES: usize = 128 << 10;
 
 /// The current slice of a core, and the work that waits for the next ones.
 pub(crate) struct Slices<M> {
     spent_ns: Cell<u64>,
-    /// Tasks in order of arrival: one per connection at most.
+    /// Tasks in order of arrival: two per connection at most.
     line: RefCell<VecDeque<Rc<Signal>>>,
     /// The first task of the line takes it while it parks.
     parking: Cell<Option<Parking>>,
@@ -54,18 +54,13 @@ impl<M> Slices<M> {
         self.spent_ns.update(|it| it + took_ns);
     }
 
-    /// Ends the slice, for work that the kernel does on the next entry into the ring.
-    pub fn use_up(&self) {
-        self.spent_ns.set(SLICE_NS);
-    }
-
     pub fn push_job(&self, message: M) {
         self.jobs.borrow_mut().push_back(message);
         self.has_jobs.set();
     }
 }
 
-/// Waits until the caller may step one request or read. `own` is used for nothing else meanwhile, and the
+/// Waits until the caller may step one request. `own` is used for nothing else meanwhile, and the
 /// caller does not cancel the wait.
 pub(crate) async fn wait<S: Service>(core: &Core<S>, own: &Rc<Signal>) {
     let slices = &core.slices;
@@ -88,6 +83,25 @@ pub(crate) async fn wait<S: Service>(core: &Core<S>, own: &Rc<Signal>) {
     if let Some(next) = line.front() {
         next.set();
     }
+}
+
+/// The most that one call on a socket of this class may transfer.
+pub(crate) fn transfer_bytes_max<S: Service>(core: &Core<S>, class: ConnectionClass) -> usize {
+    let is_limited = class == ConnectionClass::Client
+        && core.device.has_small_appends(core.last_activity_ns.get());
+    if is_limited { SLICE_BYTES } else { usize::MAX }
+}
+
+/// Whether so many bytes are transferred in slices. Many connections would otherwise copy megabytes in
+/// one turn.
+pub(crate) fn is_bulk<S: Service>(core: &Core<S>, class: ConnectionClass, bytes: usize) -> bool {
+    bytes > transfer_bytes_max(core, class) / 2
+}
+
+/// [`wait`] for one call on a socket. It takes a whole slice, because the kernel may do its work later.
+pub(crate) async fn wait_to_transfer<S: Service>(core: &Core<S>, own: &Rc<Signal>) {
+    wait(core, own).await;
+    core.slices.spent_ns.set(SLICE_NS);
 }
 
 async fn serve_inputs<S: Service>(core: &Core<S>, parking: &mut Parking) {

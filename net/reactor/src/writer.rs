@@ -20,8 +20,9 @@ use crate::core_state::Core;
 use crate::driver::is_epoll;
 use crate::file_table::Usage;
 use crate::send_file::{self, Socket};
+use crate::signal::Signal;
 use crate::stream::View;
-use crate::{encrypted, opening, readiness};
+use crate::{encrypted, opening, readiness, slices};
 
 /// Pieces gathered into one call.
 const PIECES_PER_CALL_MAX: usize = 64;
@@ -80,6 +81,8 @@ pub(crate) fn flush<S: Service>(
     if !connection.writer_busy.get() && company.prefers_ring(connection) {
         connection.sends_in_ring.set(true);
         wake_writer(core, connection);
+    } else if !connection.writer_busy.get() && sends_bulk(core, connection) {
+        wake_writer(core, connection);
     } else if !connection.writer_busy.get() {
         match send_memory(core, connection) {
             Ok(Progress::Empty) => {
@@ -94,6 +97,10 @@ pub(crate) fn flush<S: Service>(
     if connection.info.class == ConnectionClass::Client {
         count_backlog(connection);
     }
+}
+
+fn sends_bulk<S: Service>(core: &Core<S>, connection: &Connection<S::Message>) -> bool {
+    slices::is_bulk(core, connection.info.class, connection.queued_bytes.get())
 }
 
 /// Charges the connection's party for the pieces that have to wait.
@@ -181,6 +188,7 @@ fn send_memory<S: Service>(
     connection: &Connection<S::Message>,
 ) -> io::Result<Progress> {
     let mut queue = connection.queue.borrow_mut();
+    let bytes_max = slices::transfer_bytes_max(core, connection.info.class);
     let mut sent_bytes = 0;
     loop {
         match queue.front() {
@@ -189,8 +197,8 @@ fn send_memory<S: Service>(
             Some(_) => {}
         }
         let sent = match connection.tls.borrow_mut().as_mut() {
-            None if sent_bytes >= SENT_PER_TURN_MAX => None,
-            None => send_gathered(connection.fd, &queue, connection.sent.get())?,
+            None if sent_bytes >= SENT_PER_TURN_MAX.min(bytes_max) => None,
+            None => send_gathered(connection.fd, &queue, connection.sent.get(), bytes_max)?,
             Some(_) if sent_bytes >= ENCRYPTED_PER_TURN_MAX => None,
             Some(session) => send_encrypted(connection, session, &queue)?,
         };
@@ -267,7 +275,12 @@ async fn send_in_ring<S: Service>(
 }
 
 /// One sendmsg over the memory pieces at the front. `None` when the socket is full.
-fn send_gathered(fd: RawFd, queue: &VecDeque<SendPiece>, skip: usize) -> io::Result<Option<usize>> {
+fn send_gathered(
+    fd: RawFd,
+    queue: &VecDeque<SendPiece>,
+    skip: usize,
+    bytes_max: usize,
+) -> io::Result<Option<usize>> {
     let empty = libc::iovec {
         iov_base: std::ptr::null_mut(),
         iov_len: 0,
@@ -275,12 +288,18 @@ fn send_gathered(fd: RawFd, queue: &VecDeque<SendPiece>, skip: usize) -> io::Res
     let mut vectors = [empty; PIECES_PER_CALL_MAX];
     let mut count = 0;
     let mut more = false;
+    let mut room = bytes_max;
     for (at, piece) in queue.iter().enumerate() {
-        let Some(bytes) = piece.bytes().filter(|_| count < PIECES_PER_CALL_MAX) else {
+        let Some(bytes) = piece
+            .bytes()
+            .filter(|_| count < PIECES_PER_CALL_MAX && room > 0)
+        else {
             more = true;
             break;
         };
         let bytes = if at == 0 { &bytes[skip..] } else { bytes };
+        let bytes = &bytes[..bytes.len().min(room)];
+        room -= bytes.len();
         vectors[count] = libc::iovec {
             iov_base: bytes.as_ptr().cast_mut().cast(),
             iov_len: bytes.len(),
@@ -314,6 +333,7 @@ async fn run<S: Service>(core: Rc<Core<S>>, connection: Rc<Connection<S::Message
     // SAFETY: the reader has not ended, and keeps its stream until this task is not busy any more.
     let mut view = unsafe { View::new(connection.fd, &connection.registration) };
     let mut sender = send_file::Sender::new(&core.config);
+    let next_slice = Rc::<Signal>::default();
     while !connection.ended.get() {
         connection.writer_busy.set(true);
         let mut result = Ok(());
@@ -321,7 +341,7 @@ async fn run<S: Service>(core: Rc<Core<S>>, connection: Rc<Connection<S::Message
             result = send_in_ring(&core, &connection, &mut view).await;
         }
         if result.is_ok() {
-            result = send_all(&core, &connection, &view, &mut sender).await;
+            result = send_all(&core, &connection, &view, &mut sender, &next_slice).await;
         }
         connection.writer_busy.set(false);
         if connection.ended.get() {
@@ -348,66 +368,79 @@ async fn send_all<S: Service>(
     connection: &Connection<S::Message>,
     stream: &TcpStream,
     sender: &mut send_file::Sender,
+    next_slice: &Rc<Signal>,
 ) -> io::Result<()> {
     while !connection.ended.get() {
+        if sends_bulk(core, connection) {
+            slices::wait_to_transfer(core, next_slice).await;
+        }
         match send_memory(core, connection)? {
             Progress::Empty => return Ok(()),
             Progress::Full => readiness::writable(stream).await?,
-            Progress::File => {
-                let front = match connection.queue.borrow().front() {
-                    Some(SendPiece::File {
-                        file,
-                        offset,
-                        len,
-                        readable_end,
-                        head,
-                    }) => (*file, *offset, *len, *readable_end, *head),
-                    other => unreachable!("a file is next in the queue, not {other:?}"),
-                };
-                let (file, offset, len, readable_end, head) = front;
-                let done = connection.sent.get();
-                let position = offset + done as u64;
-                let source = opening::open(core, file, Usage::Send).await;
-                let source = source.inspect_err(|_| bad_range(core, file, position))?;
-                let range = position..offset + len as u64;
-                if done == 0 {
-                    sender.begin_range(&range, head);
-                }
-                let socket = Socket {
-                    fd: connection.fd,
-                    stream,
-                    tls: &connection.tls,
-                };
-                let places = (&core.file_turns, &core.device);
-                let sent = sender.send(places, &source, socket, range, readable_end);
-                let count = match sent.await {
-                    Err(error) if send_file::is_of_file(&error) => {
-                        bad_range(core, file, sender.failed_at(position));
-                        return Err(error);
-                    }
-                    sent => sent?,
-                };
-                if core.device.durable_in_flight() > 0 {
-                    // The kernel worker that finishes the write may need this very CPU.
-                    std::thread::yield_now();
-                }
-                connection
-                    .queued_bytes
-                    .set(connection.queued_bytes.get() - count);
-                connection.send_pace.add(count);
-                let sent = done + count;
-                if sent == len {
-                    if let Some(piece) = connection.queue.borrow_mut().pop_front() {
-                        connection.backlog.remove(&piece);
-                    }
-                    connection.sent.set(0);
-                    core.files.borrow_mut().release(file);
-                } else {
-                    connection.sent.set(sent);
-                }
-                connection.reader.set();
-            }
+            Progress::File => send_file_chunk(core, connection, stream, sender).await?,
         }
     }
+    Ok(())
+}
+
+/// Sends a part of the file at the front of the queue.
+async fn send_file_chunk<S: Service>(
+    core: &Rc<Core<S>>,
+    connection: &Connection<S::Message>,
+    stream: &TcpStream,
+    sender: &mut send_file::Sender,
+) -> io::Result<()> {
+    let front = match connection.queue.borrow().front() {
+        Some(SendPiece::File {
+            file,
+            offset,
+            len,
+            readable_end,
+            head,
+        }) => (*file, *offset, *len, *readable_end, *head),
+        other => unreachable!("a file is next in the queue, not {other:?}"),
+    };
+    let (file, offset, len, readable_end, head) = front;
+    let done = connection.sent.get();
+    let position = offset + done as u64;
+    let source = opening::open(core, file, Usage::Send).await;
+    let source = source.inspect_err(|_| bad_range(core, file, position))?;
+    let range = position..offset + len as u64;
+    if done == 0 {
+        sender.begin_range(&range, head);
+    }
+    let socket = Socket {
+        fd: connection.fd,
+        stream,
+        tls: &connection.tls,
+    };
+    let places = (&core.file_turns, &core.device);
+    let sent = sender.send(places, &source, socket, range, readable_end);
+    let count = match sent.await {
+        Err(error) if send_file::is_of_file(&error) => {
+            bad_range(core, file, sender.failed_at(position));
+            return Err(error);
+        }
+        sent => sent?,
+    };
+    if core.device.durable_in_flight() > 0 {
+        // The kernel worker that finishes the write may need this very CPU.
+        std::thread::yield_now();
+    }
+    connection
+        .queued_bytes
+        .set(connection.queued_bytes.get() - count);
+    connection.send_pace.add(count);
+    let sent = done + count;
+    if sent == len {
+        if let Some(piece) = connection.queue.borrow_mut().pop_front() {
+            connection.backlog.remove(&piece);
+        }
+        connection.sent.set(0);
+        core.files.borrow_mut().release(file);
+    } else {
+        connection.sent.set(sent);
+    }
+    connection.reader.set();
     Ok(())
 }
