@@ -51,6 +51,25 @@ pub(crate) fn pin(config: &ReactorConfig, core: usize) {
     }
 }
 
+/// Asks the scheduler for its shortest time slice, which changes no thread's share of the CPU. Where the
+/// CPU is shared, a shard that wakes up then runs at once, and a busy one lets the kernel's workers
+/// complete its writes. Kernels before 6.12 ignore the request.
+pub(crate) fn shorten_time_slice() {
+    const TIME_SLICE_NS: u64 = 100_000;
+
+    // SAFETY: all zeros is a valid `sched_attr`, which lives for both calls. 0 names the calling thread.
+    unsafe {
+        let mut attributes: libc::sched_attr = std::mem::zeroed();
+        let size = size_of_val(&attributes);
+        let is_known = libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0) == 0;
+        // An operator's choice of another policy stays.
+        if is_known && attributes.sched_policy == libc::SCHED_OTHER as u32 {
+            attributes.sched_runtime = TIME_SLICE_NS;
+            libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0);
+        }
+    }
+}
+
 /// The CPUs of a shard's file threads, if it is pinned. Its own CPU is among them, because a few spare
 /// ones could not write for all shards.
 pub(crate) fn file_cpus(config: &ReactorConfig, core: usize) -> Vec<Cpu> {

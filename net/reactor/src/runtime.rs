@@ -230,6 +230,7 @@ fn core_thread<S: Service>(
     if seed.config.pin {
         pinning::pin(&seed.config, seed.id.0.into());
     }
+    pinning::shorten_time_slice();
     install_arena(Box::new(arena));
     let runtime = start_runtime(&seed.config, seed.id);
     // A service lives as long as the process. Freeing its state would only delay the exit.
