@@ -46,7 +46,6 @@ impl Shard {
                 .split(now, out)
                 .1
                 .fetch(|all, cx| all.receive(cx, from, mail)),
-            // It may be a file of another core.
             Message::BadRange { path, position } => drop(core.store.suspect(&path, position)),
             Message::Query { ticket, parts } => {
                 queries.run_for(core, policies, from, ticket, &parts, out)
