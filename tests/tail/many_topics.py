@@ -21,6 +21,14 @@ def create_wide(connection: Connection, name: str) -> None:
     call(connection, "CreateTopics", 4, topics=[topic])
 
 
+def set_retention(connection: Connection, milliseconds: int, topic: str = "") -> None:
+    """Without a topic, it sets the default."""
+    kind, key = (TOPIC_RESOURCE, "retention.ms") if topic else (BROKER_RESOURCE, "log.retention.ms")
+    configs = [{"name": key, "value": str(milliseconds)}]
+    resource = {"resource_type": kind, "resource_name": topic, "configs": configs}
+    call(connection, "IncrementalAlterConfigs", 1, resources=[resource])
+
+
 def resources(names: list[str]) -> list[messages.Message]:
     return [{"resource_type": TOPIC_RESOURCE, "resource_name": it} for it in names]
 

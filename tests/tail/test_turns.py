@@ -1,16 +1,22 @@
 """The most CPU time that a shard uses between two entries into its ring."""
 
 import contextlib
+import time
 from functools import partial
 
 import pytest
 
-from kit import commands, operations
+from kit import commands, machine, operations
 from kit.checks import running
+from kit.cluster import Cluster, loopback_places
 from tail import many_topics
 from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, turn_meter
 
 pytestmark = MARKS
+# The balancer surveys 20,000 partitions within this time of a change.
+SURVEY_SECONDS = 3
+# These miss TURN_MS_MAX: in a cluster the image changes every affected partition in one turn.
+WIDE_IMAGE_MS_MAX, DEFAULT_IMAGE_MS_MAX = 15, 5
 
 
 @pytest.fixture
@@ -21,6 +27,17 @@ def node(args):
         running(args, cores=1, environment=meter.environment) as broker,
     ):
         yield broker, partial(meter.longest_ms, broker)
+
+
+@pytest.fixture
+def member(args):
+    """The same for a node of a cluster. The turns of all three nodes count."""
+    with turn_meter(args.binary) as meter, machine.directory("turns") as directory:
+        places = loopback_places(machine.free_ports())
+        for place in places:
+            place.prefix = ("env", *map("=".join, meter.environment.items()))
+        with Cluster(args.binary, directory, sets=["balancer_delay_ms=1000"], places=places) as it:
+            yield it[1], partial(meter.longest_ms, it[1])
 
 
 @pytest.mark.parametrize(
@@ -71,32 +88,69 @@ def test_describing_a_wide_topic_makes_no_long_turn(node, creates):
         assert 0 < longest_ms(describe) <= TURN_MS_MAX
 
 
-def test_creating_and_deleting_a_wide_topic_makes_no_long_turn(node):
+def change_wide_topics(connection, longest_ms):
+    """Returns the longest turn of each change."""
+
+    def create(attempt):
+        many_topics.create_wide(connection, f"wide-{attempt}")
+
+    def configure(attempt):
+        many_topics.set_retention(connection, 10**9, f"wide-{attempt}")
+
+    def delete(attempt):
+        many_topics.call(connection, "DeleteTopics", 4, topic_names=[f"wide-{attempt}"])
+
+    return {it.__name__: longest_ms(it) for it in (create, configure, delete)}
+
+
+def test_creating_configuring_and_deleting_a_wide_topic_makes_no_long_turn(node):
     broker, longest_ms = node
     with broker.connect() as connection:
+        found = change_wide_topics(connection, longest_ms)
+    assert all(0 < it <= TURN_MS_MAX for it in found.values()), found
 
-        def create(attempt):
-            many_topics.create_wide(connection, f"wide-{attempt}")
 
-        def delete(attempt):
-            many_topics.call(connection, "DeleteTopics", 4, topic_names=[f"wide-{attempt}"])
+def test_adding_many_partitions_makes_no_long_turn(node):
+    broker, longest_ms = node
+    with broker.connect() as connection:
+        names = many_topics.create(connection, ATTEMPTS)
 
-        assert 0 < longest_ms(create) <= TURN_MS_MAX
-        assert 0 < longest_ms(delete) <= TURN_MS_MAX
+        def grow(attempt):
+            topics = [{"name": names[attempt], "count": 10_000, "assignments": None}]
+            many_topics.call(connection, "CreatePartitions", 1, topics=topics)
+
+        assert 0 < longest_ms(grow) <= TURN_MS_MAX
 
 
 def test_a_changed_default_makes_no_long_turn(node):
     broker, longest_ms = node
-    cluster = {"resource_type": many_topics.BROKER_RESOURCE, "resource_name": ""}
+    with broker.connect() as connection:
+        many_topics.create(connection, 2000)
+        found = longest_ms(lambda it: many_topics.set_retention(connection, 10**9 + it))
+    assert 0 < found <= TURN_MS_MAX
+
+
+def test_periodic_work_and_a_changed_default_run_in_slices_in_a_cluster(member):
+    broker, longest_ms = member
     with broker.connect() as connection:
         many_topics.create(connection, 2000)
 
-        def change(attempt):
-            configs = [{"name": "log.retention.ms", "value": str(10**9 + attempt)}]
-            resources = [{**cluster, "configs": configs}]
-            many_topics.call(connection, "IncrementalAlterConfigs", 1, resources=resources)
+        def await_survey(attempt):
+            topic = {"name": f"new-{attempt}", "num_partitions": 3, "replication_factor": -1}
+            many_topics.call(connection, "CreateTopics", 4, topics=[topic])
+            time.sleep(SURVEY_SECONDS)
 
-        assert 0 < longest_ms(change) <= TURN_MS_MAX
+        assert 0 < longest_ms(await_survey) <= TURN_MS_MAX
+        found = longest_ms(lambda it: many_topics.set_retention(connection, 10**9 + it))
+    assert 0 < found <= DEFAULT_IMAGE_MS_MAX
+
+
+def test_the_logs_of_a_wide_topic_change_in_slices_in_a_cluster(member):
+    broker, longest_ms = member
+    with broker.connect() as connection:
+        found = change_wide_topics(connection, longest_ms)
+    assert 0 < found["configure"] <= TURN_MS_MAX
+    assert max(found.values()) <= WIDE_IMAGE_MS_MAX, found
 
 
 def test_metrics_of_many_topics_make_no_long_turn(node):
