@@ -50,6 +50,8 @@ pub(crate) struct Applied {
     pub decided_ms: Timestamp,
     /// The defaults of all topics may have changed.
     pub changes_settings: bool,
+    /// The record is about the bucket, which is not read-only after it.
+    pub leaves_bucket_writable: bool,
 }
 
 impl Applied {
@@ -65,6 +67,8 @@ impl Applied {
             effect: image.apply_at(offset, record),
             decided_ms,
             changes_settings: image.settings_version() != settings_version,
+            leaves_bucket_writable: matches!(record, MetadataRecord::Tier(_))
+                && image.tiers.archive.standing.read_only.is_none(),
         }
     }
 }

@@ -56,8 +56,11 @@ impl Replicas {
                 reports::ineffective_settings(cx.core, &topic);
                 applied.effect = Effect::None;
             }
-        } else if matches!(applied.effect, Effect::ReconfigureBroker) && applied.changes_settings {
-            // Other records that concern all logs, such as a new owner of the bucket, apply at once.
+        } else if applied.changes_settings
+            && (matches!(applied.effect, Effect::ReconfigureBroker)
+                || applied.leaves_bucket_writable)
+        {
+            // Other records that concern all logs, such as the loss of the bucket, apply at once.
             applied.changes_settings = false;
             follow_defaults(cx, backlog);
         }

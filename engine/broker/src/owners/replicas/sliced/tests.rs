@@ -5,6 +5,8 @@ use std::sync::Arc;
 use highwater_base::{CoreId, ErrorCode, Offset};
 use highwater_meta::MetadataRecord;
 use highwater_meta::config::TopicConfig;
+use highwater_meta::image::archive::ArchiveRecord;
+use highwater_meta::image::tiers::{Phase, TierRecord};
 use highwater_port::{ConnectionId, MemoryHost, Service};
 use highwater_wire::ApiKey;
 use highwater_wire::create_topics::{CreatableTopic, CreateTopicsRequest};
@@ -234,4 +236,25 @@ fn tiering_begins_for_all_logs_at_once() {
     let mut node = TestNode::new(2, &[("orders", PARTITIONS)]);
     assert!(begin_configuration(&mut node, "remote.storage.enable", "true").is_tiered);
     assert!(node.shard(1).owners.metadata.backlog.jobs.is_empty());
+}
+
+fn is_deferred(record: MetadataRecord) -> bool {
+    let mut node = TestNode::new(2, &[("orders", PARTITIONS)]);
+    let batch = CommittedBatch {
+        first: 1,
+        records: Arc::new(vec![record]),
+        decided_ms: node.now.wall_ms,
+    };
+    let MemoryHost { service, out, .. } = &mut node.cores[1].host;
+    service.on_message(node.now, CoreId(0), Message::Metadata(batch), out);
+    !node.shard(1).owners.metadata.backlog.jobs.is_empty()
+}
+
+#[test]
+fn uploads_are_allowed_in_slices_and_suspended_at_once() {
+    let (owner, phase, replaces) = ([1; 16], Phase::Active, None);
+    assert!(is_deferred(TierRecord::Owner { owner, phase }.into()));
+    assert!(!is_deferred(
+        ArchiveRecord::Claimed { owner, replaces }.into()
+    ));
 }
