@@ -123,6 +123,8 @@ pub struct MarksLedger {
     /// Blocks of the current file that are there without growing it.
     file_blocks: [usize; 2],
     next_flush: u64,
+    /// The flush with the snapshot of the current generation.
+    switched_by: LedgerFlush,
     flights: VecDeque<Flight>,
     buffers: Vec<Rc<AlignedBuffer>>,
     next_snapshot: Option<Snapshot>,
@@ -160,6 +162,7 @@ impl MarksLedger {
             next_block: 0,
             file_blocks: [0; 2],
             next_flush: 0,
+            switched_by: LedgerFlush(0),
             flights: VecDeque::new(),
             buffers: Vec::new(),
             next_snapshot: None,
@@ -291,7 +294,8 @@ impl MarksLedger {
 
     /// Restates the partitions that the remaining flushes of this generation will not get to.
     fn prepare_snapshot(&mut self) {
-        let free_blocks = self.file_blocks[(self.generation % 2) as usize] - self.next_block;
+        let free_blocks =
+            self.file_blocks[(self.generation % 2) as usize].saturating_sub(self.next_block);
         let restated = self.next_snapshot.as_ref().map_or(0, |it| it.restated);
         let covered = restated + (free_blocks + 1) * self.restated_per_block;
         if covered < self.partitions.len() {
@@ -409,7 +413,7 @@ impl MarksLedger {
 
         let blocks = self.scratch.len().div_ceil(RECORDS_PER_BLOCK).max(1);
         let half = (self.generation % 2) as usize;
-        let switches = self.next_block + blocks > self.file_blocks[half];
+        let switches = self.next_block + blocks > self.file_blocks[half] && self.may_switch();
         let buffer = if switches {
             self.start_generation()
         } else {
@@ -505,10 +509,20 @@ impl MarksLedger {
         }
     }
 
+    /// The other file has the only complete generation until the last switch is durable. On a stalled
+    /// disk this file grows instead.
+    fn may_switch(&self) -> bool {
+        self.flights
+            .front()
+            .is_none_or(|oldest| oldest.flush > self.switched_by)
+            || mutant("J12")
+    }
+
     /// Goes on in the other file with a snapshot of everything, pending marks included. A snapshot
     /// larger than the file makes it grow, which is slower and just as safe.
     fn start_generation(&mut self) -> Rc<AlignedBuffer> {
         self.generation += 1;
+        self.switched_by = LedgerFlush(self.next_flush);
         self.next_block = 0;
         let buffer = self.finish_snapshot();
         let half = (self.generation % 2) as usize;

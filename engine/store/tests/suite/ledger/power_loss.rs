@@ -116,6 +116,15 @@ fn a_durable_flush_behind_a_plain_switch_is_durable() {
     assert_holds(&disk, &state_of(&marks));
 }
 
+#[test]
+fn a_stalled_switch_keeps_the_former_generation() {
+    let (mut disk, mut ledger, marks) = ledger_at_the_end_of_its_file();
+    let stalled = Vec::from_iter((0..2 * FILE_BLOCKS).flat_map(|_| flush(&mut ledger, true).1));
+    // Every snapshot has two blocks, and is torn.
+    disk.lose_power(&stalled, |_| Fate::Front(SECTORS));
+    assert_holds(&disk, &state_of(&marks));
+}
+
 /// Power loss in every step of a start, at every sector of it.
 #[test]
 fn power_loss_during_a_start_leaves_the_state_as_it_was() {
