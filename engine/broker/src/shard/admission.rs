@@ -34,12 +34,19 @@ pub(crate) fn has_small_response(frame: &[u8]) -> bool {
     })
 }
 
-/// Records go first, and so do the small requests that keep a session or a transaction going.
+/// Records go first, and so do the small requests that commit them. Heartbeats have seconds to spare, and
+/// those of a large group arrive together.
 pub(crate) fn is_urgent(frame: &[u8]) -> bool {
-    matches!(
-        api_of(frame),
-        Some(ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch)
-    ) || has_small_response(frame)
+    match api_of(frame) {
+        Some(ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch) => true,
+        Some(
+            ApiKey::Heartbeat
+            | ApiKey::ConsumerGroupHeartbeat
+            | ApiKey::ShareGroupHeartbeat
+            | ApiKey::StreamsGroupHeartbeat,
+        ) => false,
+        _ => has_small_response(frame),
+    }
 }
 
 fn api_of(frame: &[u8]) -> Option<ApiKey> {
