@@ -14,7 +14,7 @@ from kit.messages import SCHEMAS
 from kit.waiting import until
 from tail import crowded_node, many_topics
 from tail.crowded_node import MEMBERS, NUMBERS, TIMEOUT_MS, TOPICS, CrowdedNode, offsets, version_of
-from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, turn_meter
+from tail.turn_meter import ATTEMPTS, MARKS, check, turn_meter
 
 pytestmark = MARKS
 # The topics of one busy client: 1,000 partitions on this core.
@@ -263,12 +263,6 @@ def crowded(args):
         contextlib.ExitStack() as stack,
     ):
         yield CrowdedNode(broker, stack), meter
-
-
-def check(longest_ms, known_ms=0):
-    if TURN_MS_MAX < longest_ms <= known_ms:
-        pytest.xfail(f"a turn of {longest_ms:.1f} ms")
-    assert 0 < longest_ms <= TURN_MS_MAX
 
 
 def test_every_api_has_a_row():

@@ -10,7 +10,7 @@ from kit import commands, machine, operations
 from kit.checks import running
 from kit.cluster import Cluster, loopback_places
 from tail import many_topics
-from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, turn_meter
+from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, check, turn_meter
 
 pytestmark = MARKS
 # The balancer surveys 20,000 partitions within this time of a change.
@@ -142,7 +142,7 @@ def test_periodic_work_and_a_changed_default_run_in_slices_in_a_cluster(member):
 
         assert 0 < longest_ms(await_survey) <= TURN_MS_MAX
         found = longest_ms(lambda it: many_topics.set_retention(connection, 10**9 + it))
-    assert 0 < found <= DEFAULT_IMAGE_MS_MAX
+    check(found, DEFAULT_IMAGE_MS_MAX)
 
 
 def test_the_logs_of_a_wide_topic_change_in_slices_in_a_cluster(member):
@@ -150,7 +150,7 @@ def test_the_logs_of_a_wide_topic_change_in_slices_in_a_cluster(member):
     with broker.connect() as connection:
         found = change_wide_topics(connection, longest_ms)
     assert 0 < found["configure"] <= TURN_MS_MAX
-    assert max(found.values()) <= WIDE_IMAGE_MS_MAX, found
+    check(max(found.values()), WIDE_IMAGE_MS_MAX)
 
 
 def test_metrics_of_many_topics_make_no_long_turn(node):

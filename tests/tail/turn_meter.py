@@ -51,3 +51,10 @@ def turn_meter(binary: Path) -> Iterator[TurnMeter]:
         path = f"/proc/{os.getpid()}/fd/{shared.fileno()}"
         longest_ns = ctypes.c_int64.from_buffer(mmap.mmap(shared.fileno(), 8))
         yield TurnMeter({"LD_PRELOAD": str(library), "LONGEST_TURN": path}, longest_ns)
+
+
+def check(longest_ms: float, known_ms: float = 0) -> None:
+    """A miss of up to `known_ms` is an expected failure."""
+    if TURN_MS_MAX < longest_ms <= known_ms:
+        pytest.xfail(f"a turn of {longest_ms:.1f} ms")
+    assert 0 < longest_ms <= TURN_MS_MAX, f"a turn of {longest_ms:.1f} ms"
