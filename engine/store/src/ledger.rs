@@ -16,6 +16,7 @@
 //! becomes durable with a later flush.
 
 mod entry;
+mod former;
 mod image;
 mod partition_marks;
 mod snapshot;
@@ -35,12 +36,12 @@ use self::entry::{
     PENDING_PROGRESS, PENDING_RESET, PENDING_TRUNCATED, PENDING_UNVOUCHED,
 };
 use self::snapshot::Snapshot;
-use crate::checkpoint;
 use crate::marks::{
     BlockHeader, Mark, PartitionKey, RECORDS_PER_BLOCK, decode_block, encode_block,
 };
 use crate::outbox::SHORT_WRITE;
 
+pub use former::forget_former_process;
 pub use image::LedgerImage;
 pub(crate) use image::{cores_found, read_what_can_be};
 pub use partition_marks::{Cut, PartitionMarks};
@@ -69,32 +70,6 @@ pub(crate) fn path_of(core: CoreId, copy: usize, generation: u64) -> String {
         "b"
     };
     format!("{DIRECTORY}/core-{core}-{copy}{half}")
-}
-
-/// Removes what the process before this one left for recovery: the ledgers of cores that are no
-/// more, whose CLEAN marks would still count, and all checkpoints, which only fit the clean stop
-/// they were written at. Every core's own ledger is durable by now, every log is recovered, and no
-/// core serves yet: from its first append on, what is removed here would be wrong.
-///
-/// # Errors
-/// The disk refuses; then no core may serve.
-pub fn forget_former_process(boot: &mut dyn BootDisk, cores: usize) -> Result<(), LedgerError> {
-    if !mutant("S33") {
-        checkpoint::remove_all(boot)?;
-    }
-    for core in cores_found(boot)? {
-        if usize::from(core.0) < cores {
-            continue;
-        }
-        for copy in 0..COPIES {
-            for half in 0..2 {
-                let path = path_of(core, copy, half);
-                boot.remove(&path)
-                    .map_err(|error| LedgerError { path, error })?;
-            }
-        }
-    }
-    Ok(())
 }
 
 /// One flush; later ones are greater, and the first is 1: with 0, none has ended yet.
