@@ -18,11 +18,9 @@ use crate::mailbox::{Arrival, Envelope, Socket};
 use crate::receive_budget::{ReceiveBudget, pages_for};
 use crate::receive_buffer::{Front, ReceiveBuffer};
 use crate::signal::{Signal, yield_now};
+use crate::slices::Streak;
 use crate::stream::Stream;
 use crate::{admission, closings, dial, pending_logins, slices, writer};
-
-/// Frames of one connection stepped in a row before others get their turn.
-const FRAMES_IN_A_ROW_MAX: usize = 32;
 
 /// The service hears at most this often that a frame of another node is still arriving.
 const PARTIAL_FRAME_NS: u64 = 10_000_000;
@@ -292,7 +290,7 @@ async fn frames<S: Service>(
     buffer: &mut ReceiveBuffer,
     next_slice: &Rc<Signal>,
 ) -> Option<End<S::Message>> {
-    let (mut in_a_row, mut has_slice) = (0, false);
+    let (mut streak, mut has_slice) = (Streak::default(), false);
     loop {
         if (connection.paused.get() || connection.is_choked())
             && let Some(end) = await_resumption(core, connection).await
@@ -344,9 +342,7 @@ async fn frames<S: Service>(
                 return Some(End::Closed(close(core, connection, reason).await));
             }
         }
-        in_a_row += 1;
-        if in_a_row >= FRAMES_IN_A_ROW_MAX {
-            in_a_row = 0;
+        if streak.ends_with(core.last_activity_ns.get()) {
             yield_now().await;
         }
     }

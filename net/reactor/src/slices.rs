@@ -19,6 +19,30 @@ use crate::signal::{Signal, yield_now};
 pub(crate) const SLICE_NS: u64 = 250_000;
 /// The most that a core receives or sends in one slice.
 const SLICE_BYTES: usize = 128 << 10;
+const STREAK_FRAMES_MAX: usize = 32;
+
+/// The frames of one connection that are stepped in a row, before other tasks run.
+#[derive(Default)]
+pub(crate) struct Streak {
+    frames: usize,
+    began_ns: u64,
+}
+
+impl Streak {
+    /// Counts a frame whose step began at `step_ns`, and returns whether the connection has to yield.
+    pub fn ends_with(&mut self, step_ns: u64) -> bool {
+        if self.frames == 0 {
+            self.began_ns = step_ns;
+        }
+        self.frames += 1;
+
+        let ends = self.frames == STREAK_FRAMES_MAX || step_ns >= self.began_ns + SLICE_NS;
+        if ends {
+            self.frames = 0;
+        }
+        ends
+    }
+}
 
 /// The current slice of a core, and the work that waits for the next ones.
 pub(crate) struct Slices<M> {
@@ -134,5 +158,25 @@ pub(crate) async fn run_jobs<S: Service>(core: Rc<Core<S>>) {
         }
 
         core.step(|service, now, out| service.on_message(now, core.id, message, out));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first two frames after which a connection yields.
+    fn yields(frame_ns: u64) -> Vec<u64> {
+        let mut streak = Streak::default();
+        (1..)
+            .filter(|it| streak.ends_with(it * frame_ns))
+            .take(2)
+            .collect()
+    }
+
+    #[test]
+    fn a_connection_yields_after_many_cheap_frames_or_few_costly_ones() {
+        assert_eq!(yields(1), [32, 64]);
+        assert_eq!(yields(SLICE_NS), [2, 4]);
     }
 }
