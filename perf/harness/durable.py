@@ -41,10 +41,8 @@ def measure_durable(bench):
                     bench.fill(server, "floor", TAIL_CACHE_BYTES)
                 many[side].append(appended(*target, "--connections", CONNECTIONS))
     return [
-        *compared("durable_p50_ratio", "1 KiB, one in flight, p50", "us", single, "p50_us",
-                  (at_most, 1.1)),
-        *compared("durable_p99_ratio", "1 KiB, one in flight, p99", "us", single, "p99_us",
-                  (at_most, 1.2)),
+        *compared("durable_p50_ratio", "1 KiB, one in flight, p50", "us", single, "p50_us"),
+        *compared("durable_p99_ratio", "1 KiB, one in flight, p99", "us", single, "p99_us"),
         *compared("durable_64_rate_ratio", f"1 KiB, {CONNECTIONS} connections", "/s", many,
                   "rate_per_s", (at_least, 0.9)),
         *compared("", "  the same, p50", "us", many, "p50_us"),

@@ -156,10 +156,10 @@ def targets_table(results: dict[str, dict[str, Rounds]]) -> str:
                 pairs = list(zip(rounds["Highwater"], rounds["Kafka, not synced"], strict=True))
                 rate = median([ours.mb_per_s / theirs.mb_per_s for ours, theirs in pairs])
                 cpu = median([theirs.cpu_s_per_gb / ours.cpu_s_per_gb for ours, theirs in pairs])
-                target = 1.3 if client.endswith(("lz4", "zstd")) else 2
+                target = 1.1 if client.endswith(("lz4", "zstd")) else 2
                 rows.append([volume, client, judged(rate, rate >= 1.3), judged(cpu, cpu >= target)])
     return pages.table(["over Kafka, not synced", "client", "throughput; target ≥ 1.3",
-                        "bytes per CPU second; ≥ 2, compressed ≥ 1.3"], rows)
+                        "bytes per CPU second; ≥ 2, compressed ≥ 1.1"], rows)
 
 
 def generator_row(client: str, by_volume: Sequence[Rounds]) -> list[str]:

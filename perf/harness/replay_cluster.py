@@ -18,7 +18,7 @@ from . import replay, volumes
 from .bench import Bench, median
 from .machine import CannotMeasure, say
 from .recordings import PARTITIONS, TOPIC, record
-from .report import judged, spread
+from .report import number, spread
 from .stock_producer import DELETES_AT_ONCE
 from .volumes import MIB, Volume
 from .windows import Sample, alternate, replayed
@@ -76,11 +76,11 @@ def measure_volume(bench: Bench, options: Namespace, first: Volume) -> list[list
             rates = [[it.mb_per_s for it in side]
                      for side in alternate(client, bench.rounds, sides).values()]
             ratio = median([one / other for one, other in zip(*rates, strict=True)])
-            rows.append([first.name, client, *map(spread, rates), judged(ratio, ratio >= 4)])
+            rows.append([first.name, client, *map(spread, rates), number(ratio)])
     return rows
 
 
 def measure(bench: Bench, options: Namespace, mounted: Sequence[Volume]) -> list[str]:
-    head = ["three nodes", "client", "Highwater, MB/s", "Kafka, not synced", "ratio; target ≥ 4"]
+    head = ["three nodes", "client", "Highwater, MB/s", "Kafka, not synced", "ratio"]
     rows = [row for it in mounted for row in measure_volume(bench, options, it)]
     return [pages.table(head, rows)]

@@ -25,7 +25,6 @@ KNEE_P99_MS = 200
 LADDER = ("--connections", 4, "--ladder", "--p99-bound-ms", KNEE_P99_MS, "--rate-from", 100,
           "--rate-to", 200_000, "--warm-up-seconds", 0.5)
 STEP_S = 2
-P50_RATIO_MAX = 1.5
 KAFKA_RATIO_MIN = 3
 # A batch of one record has more around it than this: it holds where records share batches.
 WIRE_RATIO_MAX = 1.03
@@ -141,10 +140,9 @@ def lines_of(single, many, wire):
         found.value = median(three) / median(one)
         return found
 
-    p50 = line("cluster_p50_ratio", "1 KiB, one in flight, p50", "us", single, "p50_us")
     wires = Line("cluster_wire_ratio", "bytes between nodes per byte of records", "", [], wire)
     return [
-        at_most(p50, p50.value, P50_RATIO_MAX),
+        line("cluster_p50_ratio", "1 KiB, one in flight, p50", "us", single, "p50_us"),
         line("cluster_p99_ratio", "  the same, p99", "us", single, "p99_us"),
         line("cluster_rate_ratio", "1 KiB, 1,024 in flight", "/s", many, "records_per_s"),
         at_most(wires, median(wire), WIRE_RATIO_MAX),

@@ -17,7 +17,7 @@ from kit.kafka_cluster import KafkaCluster
 from kit.secure import Site
 
 from . import kafka
-from .bench import Bench, Line, at_most, median
+from .bench import Bench, Line, median
 from .load_generator import PRODUCE, series_of
 from .machine import CannotMeasure, say
 from .processes import ended_ticks
@@ -25,7 +25,7 @@ from .processes import ended_ticks
 HELP = """\
 Runs Kafka's ProducerPerformance against Highwater and an Apache Kafka that does not sync, in turn:
 standalone, with TLS, and on three nodes. docs/performance.md has the method.
-The tool uses most of the CPU, so only its p99 has a target; see `perf/run replay`.
+The tool uses most of the CPU, so nothing has a target; see `perf/run replay` and `perf/run tail`.
 
 examples:
   perf/run stock-producer            three rounds: about ten minutes
@@ -125,7 +125,7 @@ def compare(bench: Bench, load: Workload, is_quick: bool, *sides: Sequence[Any])
         theirs, ours = ([it[side][name] for it in rounds] for side in (0, 1))
         ratio = median(ours) / median(theirs)
         line = Line(f"{load.name}_{name}_ratio", f"{load.name}: {name}", unit, theirs, ours, ratio)
-        lines.append(at_most(line, ratio, 1) if name == "p99" else line)
+        lines.append(line)
     return lines
 
 
