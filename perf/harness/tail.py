@@ -275,4 +275,5 @@ def measure(bench: Bench, options: Namespace, mounted: Sequence[Volume]) -> list
     if options.plot:
         tail_report.plot(results, options.plot)
     tables = (tail_report.latency_table(*it) for it in results.items())
-    return [tail_report.targets_table(results), *tables, "\n".join(f"{it}." for it in notes)]
+    return [tail_report.targets_table(results), *tables, tail_report.slow_requests_table(results),
+            "\n".join(f"{it}." for it in notes)]

@@ -96,6 +96,18 @@ def latency_table(layout: Layout, rounds: Rounds) -> str:
     return pages.table(head, rows)
 
 
+def slow_requests_table(results: dict[Layout, Rounds]) -> str:
+    """The broker's account of its slowest request, in the round with the median p99."""
+    rows = []
+    for layout, rounds in results.items():
+        for (situation, side), windows in rounds.items():
+            middle = sorted(windows, key=lambda it: it.latency["p99_us"])[len(windows) // 2]
+            if side == HIGHWATER and middle.slowest:
+                rows.append([str(layout), situation, explained(middle.slowest)])
+    head = ["layout", "situation", "slowest request of the median round"]
+    return pages.table(head, rows) if rows else ""
+
+
 def plot(results: dict[Layout, Rounds], path: Path) -> None:
     """One panel per layout, and in it one line from p50 to p99.9 per situation and broker."""
     pyplot = environments.PLOTS.load("matplotlib.pyplot")

@@ -4,7 +4,9 @@ import pytest
 
 from kit import pages
 
-from .tail_report import HIGHWATER, KAFKA, RAW, RAW_WRITE, Layout, Window, ratios, targets_table
+from .tail_report import (
+    HIGHWATER, KAFKA, RAW, RAW_WRITE, Layout, Window, ratios, slow_requests_table, targets_table,
+)
 
 pytestmark = pytest.mark.middle
 
@@ -30,3 +32,14 @@ def test_targets_depend_on_the_number_of_nodes_and_a_miss_is_bold():
     table = targets_table({Layout("xfs-disk", nodes): rounds for nodes in (1, 3)})
     one, three = [["4.00", ""], ["**1.80**", "≤ 1.5"]], [["**4.00**", "≤ 3"], ["1.80", "≤ 2"]]
     assert [row[2:] for row in pages.rows(table + "\n")] == one + three
+
+
+def test_the_slow_request_is_that_of_the_median_round():
+    def window(ms):
+        slowest = {"unread_ns": 0, "stages": {"disk_ns": ms * 1e6}, "longest_turn": None,
+                   "write_bytes_ahead": 5e5}
+        return Window({"p99_us": ms}, slowest=slowest)
+
+    rounds = {("bulk", HIGHWATER): [window(9), window(1), window(4)]}
+    table = slow_requests_table({Layout("xfs-disk", 1): rounds})
+    assert pages.rows(table + "\n") == [["xfs-disk, 1 node", "bulk", "disk 4.0 ms, 0.5 MB pending"]]
