@@ -21,7 +21,8 @@ IN_FLIGHT_MAX = 5
 CONNECTIONS = 2
 TOPIC_SECONDS_MAX = 60
 # Partitions of each topic. All but the first are created at even intervals during the load.
-TOPIC_WIDTHS = (16, 1, 2, 1, 4, 1, 1, 4, 1, 1)
+# With the widest one, a snapshot of the ledger takes several slices.
+TOPIC_WIDTHS = (16, 1, 2, 1, 4, 1, 1, 130, 4, 1)
 
 
 class Batch:
