@@ -201,13 +201,6 @@ impl Kept {
 }
 
 impl Checkpoint {
-    /// Whether the two differ at most in their times.
-    pub fn is_same_cut(&self, other: &Checkpoint) -> bool {
-        self.first_epoch == other.first_epoch
-            && self.topics == other.topics
-            && self.coordinators_left_out == other.coordinators_left_out
-    }
-
     /// The partitions that are left out, with those of coordinators.
     pub fn left_out_count(&self) -> usize {
         let partitions = self.topics.values().flat_map(|topic| &topic.partitions);

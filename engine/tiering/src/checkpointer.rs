@@ -1,13 +1,14 @@
 //! The active controller's state machine that takes a [checkpoint](crate::checkpoint) once per interval.
 //!
 //! ```text
-//!  Loading ──▶ Idle ──▶ Surveying ──▶ Taking ──something has changed──▶ Publishing
-//!               ▲                       │ void, or nothing has changed       │
-//!               └───────────────────────┴────────────────────────────────────┘
+//!  Loading ──▶ Idle ──▶ Surveying ──▶ Taking ──▶ Comparing ──▶ Publishing
+//!               ▲                       │ void       │ no change   │
+//!               └───────────────────────┴────────────┴─────────────┘
 //! ```
 //!
 //! `round` has the steps of `Taking`, and `sampling` the responses of a partition's leader.
 
+mod comparison;
 pub mod messages;
 mod port;
 mod round;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 use highwater_base::Now;
 
+use self::comparison::Comparison;
 pub use self::port::{Input, Kind, Output, Survey, Surveyed, Timing, Void};
 use self::round::{Absences, Context, Outcome, Round, Taken};
 use crate::TierError;
@@ -33,6 +35,7 @@ enum State {
     Idle,
     Surveying,
     Taking(Box<Round>),
+    Comparing(Taken, Comparison),
     Publishing(Taken),
 }
 
@@ -84,7 +87,11 @@ impl Checkpointer {
     pub fn deadline_ns(&self) -> Option<u64> {
         match &self.state {
             State::Taking(round) => round.deadline_ns(),
-            State::Loading | State::Idle | State::Surveying | State::Publishing(_) => self.due_ns,
+            State::Loading
+            | State::Idle
+            | State::Surveying
+            | State::Comparing(..)
+            | State::Publishing(_) => self.due_ns,
         }
     }
 
@@ -126,11 +133,20 @@ impl Checkpointer {
             }
             (State::Surveying, Input::Surveyed(survey)) => {
                 self.state = State::Taking(Box::new(Round::begin(cx, self.term, survey)));
-                self.step(now, Input::Tick, out);
             }
             (State::Taking(round), input) => {
                 if let Some(outcome) = round.step(cx, input) {
                     self.end_round(now, outcome, out);
+                }
+            }
+            (State::Comparing(taken, comparison), Input::Slice(count)) => {
+                let Some(is_same) = comparison.run_slice(&taken.checkpoint, count) else {
+                    return out.push(Output::Slice);
+                };
+                let taken = taken.clone();
+                match is_same {
+                    true => self.succeed(now, taken, out),
+                    false => self.publish(taken, out),
                 }
             }
             (State::Publishing(taken), Input::Stored(Ok(_))) => {
@@ -138,8 +154,7 @@ impl Checkpointer {
                 self.succeed(now, taken, out);
             }
             (State::Publishing(_), Input::Stored(Err(error))) => {
-                // The write may have landed.
-                self.last = None;
+                // The write may have landed, so `last` stays unknown.
                 self.fail(now, Void::Bucket(error), out);
             }
             // An early tick, or a response to a round that has ended.
@@ -164,20 +179,25 @@ impl Checkpointer {
     }
 
     fn end_round(&mut self, now: Now, outcome: Outcome, out: &mut Vec<Output>) {
-        let last = self.last.as_deref();
-        match outcome {
-            Err(why) => self.fail(now, why, out),
-            Ok(taken) if last.is_some_and(|it| it.is_same_cut(&taken.checkpoint)) => {
-                self.succeed(now, taken, out);
-            }
-            Ok(taken) => {
-                out.push(Output::Publish {
-                    checkpoint: Arc::clone(&taken.checkpoint),
-                    catalog_version: taken.catalog_version,
-                });
-                self.state = State::Publishing(taken);
-            }
-        }
+        let taken = match outcome {
+            Ok(taken) => taken,
+            Err(why) => return self.fail(now, why, out),
+        };
+        let Some(last) = self.last.take() else {
+            return self.publish(taken, out);
+        };
+
+        let comparison = Comparison::new(Arc::unwrap_or_clone(last), &taken.checkpoint);
+        self.state = State::Comparing(taken, comparison);
+        out.push(Output::Slice);
+    }
+
+    fn publish(&mut self, taken: Taken, out: &mut Vec<Output>) {
+        out.push(Output::Publish {
+            checkpoint: Arc::clone(&taken.checkpoint),
+            catalog_version: taken.catalog_version,
+        });
+        self.state = State::Publishing(taken);
     }
 
     fn succeed(&mut self, now: Now, taken: Taken, out: &mut Vec<Output>) {

@@ -84,6 +84,8 @@ pub enum Message {
     Tier,
     /// From the bucket's threads: the result of a job.
     Bucket(Box<highwater_tiering::host::Done>),
+    /// From this same core: the checkpointer with this ticket may go on.
+    CheckpointSlice(u64),
     /// A message about a checkpoint, with the node that sent it.
     Checkpoint(
         NodeId,

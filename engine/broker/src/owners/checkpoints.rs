@@ -95,13 +95,22 @@ impl Checkpoints {
         ticket: u64,
         result: Result<Option<Checkpoint>, TierError>,
     ) {
-        if let Some(office) = self
-            .office
-            .as_mut()
-            .filter(|office| office.ticket == ticket)
-        {
+        if let Some(office) = self.office_with(ticket) {
             office.step(cx, Input::Stored(result));
         }
+    }
+
+    /// [`Message::CheckpointSlice`] has arrived.
+    pub fn run_slice(&mut self, cx: &mut Context<'_>, ticket: u64) {
+        if let Some(office) = self.office_with(ticket) {
+            office.run_slice(cx);
+        }
+    }
+
+    fn office_with(&mut self, ticket: u64) -> Option<&mut Office> {
+        self.office
+            .as_deref_mut()
+            .filter(|office| office.ticket == ticket)
     }
 
     /// `None` unless this core takes the checkpoints.

@@ -44,7 +44,7 @@ impl Timing {
 }
 
 /// The part that a partition has in a checkpoint.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Of `__transaction_state`.
     Coordinator,
@@ -63,7 +63,10 @@ pub struct Surveyed {
     pub epoch: u32,
 }
 
-/// What the metadata says, at a moment when the controller has applied its whole log.
+/// What the metadata says, from a moment on at which the controller has applied its whole log.
+///
+/// Its entries may show different moments. A round relies only on those that are equal in the surveys
+/// before and after its samples, and all of those held while it sampled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
     /// Every topic, with the number of its directory if it is being uploaded.
@@ -83,6 +86,8 @@ pub struct Survey {
 #[derive(Debug)]
 pub enum Input {
     Tick,
+    /// The checkpointer may visit so many partitions, at least one.
+    Slice(usize),
     Surveyed(Survey),
     Response(Ticket, Response),
     /// The result of [`Output::Load`] or [`Output::Publish`].
@@ -94,6 +99,8 @@ pub enum Input {
 pub enum Output {
     /// Respond with [`Input::Surveyed`].
     Survey,
+    /// Respond with [`Input::Slice`] in a later turn.
+    Slice,
     /// The request and its response may be lost, delayed or repeated.
     Send(Place, Ticket, Request),
     /// Read the bucket's last checkpoint.

@@ -9,6 +9,9 @@
 //! | `Upload`, `Pause`, `Probe` | the bucket has each sample |
 //!
 //! A partition that fails a stage voids the round, until it has failed for so long that it is left out.
+//! `passes` has the stages before the hold, after the second survey and after the uploads.
+
+mod passes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,13 +19,14 @@ use std::sync::Arc;
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Now};
 
+use self::passes::{Absent, Pass};
 use super::messages::{
     HOLD_MS_MAX, Key, Led, PAGE_PARTITIONS, Place, Progress, Request, Response, RoundId, Sampled,
     Ticket, Upload,
 };
-use super::port::{Input, Kind, Output, Survey, Timing, Void};
+use super::port::{Input, Kind, Output, Survey, Surveyed, Timing, Void};
 use crate::TierError;
-use crate::checkpoint::{Checkpoint, PartitionCut, TopicCut};
+use crate::checkpoint::{Checkpoint, PartitionCut};
 
 /// A hold lasts for at most so many timeouts of a call: one for each of its stages.
 const HOLD_CALLS: u64 = 4;
@@ -56,6 +60,7 @@ pub(super) type Outcome = Result<Taken, Void>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
+    Pass(Pass),
     Hold,
     Sample(Kind),
     Release,
@@ -105,6 +110,17 @@ pub(super) struct Round {
     survey: Survey,
     rows: Vec<Row>,
     stage: Stage,
+    /// The rows that the current pass has visited.
+    visited: usize,
+    absent: Absent,
+    /// The rows that are still to be sampled or released, by their leaders. No list is empty.
+    unasked: BTreeMap<(Kind, Place), Vec<usize>>,
+    /// The partitions of the second survey, during the validation.
+    resurveyed: Vec<Surveyed>,
+    /// The rows for the next poll of the uploads, by their leaders.
+    unpolled: BTreeMap<Place, Vec<usize>>,
+    /// One of those rows is [`Status::Unflushed`].
+    has_unflushed: bool,
     /// In the order of their deadlines.
     calls: BTreeMap<u64, Call>,
     last_call: u64,
@@ -116,6 +132,9 @@ pub(super) struct Round {
     progressed: Now,
     /// The bucket has passed a probe since the last progress.
     is_bucket_up: bool,
+    /// The result, which the last pass fills.
+    checkpoint: Checkpoint,
+    left_out: Vec<Key>,
 }
 
 impl Round {
@@ -126,9 +145,15 @@ impl Round {
                 began_ns: cx.now.monotonic_ns,
             },
             began: cx.now,
-            rows: vec![Row::default(); survey.partitions.len()],
+            rows: Vec::with_capacity(survey.partitions.len()),
             survey,
-            stage: Stage::Hold,
+            stage: Stage::Pass(Pass::Prepare),
+            visited: 0,
+            absent: Absent::default(),
+            unasked: BTreeMap::new(),
+            resurveyed: Vec::new(),
+            unpolled: BTreeMap::new(),
+            has_unflushed: false,
             calls: BTreeMap::new(),
             last_call: 0,
             unmarked: BTreeSet::new(),
@@ -136,8 +161,10 @@ impl Round {
             poll_ms: FIRST_POLL_MS,
             progressed: cx.now,
             is_bucket_up: false,
+            checkpoint: Checkpoint::default(),
+            left_out: Vec::new(),
         };
-        round.enter(cx, Stage::Hold);
+        round.enter(cx, round.stage);
         round
     }
 
@@ -152,14 +179,21 @@ impl Round {
     pub fn step(&mut self, cx: &mut Context<'_>, input: Input) -> Option<Outcome> {
         match input {
             Input::Tick => self.expire_calls(cx.now),
+            Input::Slice(count) => {
+                if let Some(outcome) = self.run_slice(cx, count).transpose() {
+                    return Some(outcome);
+                }
+            }
             Input::Response(ticket, response) if ticket.round == self.id => {
                 self.receive(cx, ticket.call, response);
             }
             Input::Surveyed(survey) if self.stage == Stage::Resurvey => {
-                if let Err(why) = self.validate(cx, &survey) {
-                    return Some(Err(why));
+                if survey.topics != self.survey.topics || survey.partitions.len() != self.rows.len()
+                {
+                    return Some(Err(Void::TopicsChanged));
                 }
-                self.enter(cx, Stage::Upload);
+                self.resurveyed = survey.partitions;
+                self.enter(cx, Stage::Pass(Pass::Validate));
             }
             Input::Stored(result) if self.stage == Stage::Probe => {
                 self.is_bucket_up = matches!(result, Ok(_) | Err(TierError::Corrupt { .. }));
@@ -186,12 +220,11 @@ impl Round {
                 Stage::Sample(_) => Stage::Release,
                 Stage::Release => Stage::Confirm,
                 Stage::Confirm => return Some(Err(Void::Unconfirmed)),
-                Stage::Upload => match self.after_poll(cx) {
-                    Some(next) => next,
-                    None => return Some(self.finish(cx)),
-                },
+                Stage::Upload => self.after_poll(cx).unwrap_or(Stage::Pass(Pass::Collect)),
                 Stage::Pause { until_ns } if cx.now.reached(until_ns) => Stage::Upload,
-                Stage::Pause { .. } | Stage::Resurvey | Stage::Probe => return None,
+                Stage::Pass(_) | Stage::Pause { .. } | Stage::Resurvey | Stage::Probe => {
+                    return None;
+                }
             };
             self.enter(cx, next);
         }
@@ -206,12 +239,13 @@ impl Round {
         self.stage = stage;
         self.calls.clear();
         match stage {
-            // Cores without coordinators are asked too, so that a silent one prolongs the hold only once.
-            Stage::Hold => self.ask(cx, |_, _| true),
-            Stage::Sample(wanted) => self.ask(cx, |kind, status| {
-                (kind, status) == (wanted, Status::Expected)
-            }),
-            Stage::Release => self.ask(cx, |kind, _| kind == Kind::Coordinator),
+            Stage::Pass(_) => {
+                self.visited = 0;
+                cx.out.push(Output::Slice);
+            }
+            Stage::Hold => self.hold(cx),
+            Stage::Sample(kind) => self.ask(cx, kind),
+            Stage::Release => self.ask(cx, Kind::Coordinator),
             Stage::Confirm => {
                 for node in self.survey.voters.clone() {
                     let core = CoreId(0);
@@ -219,34 +253,36 @@ impl Round {
                 }
             }
             Stage::Resurvey => cx.out.push(Output::Survey),
-            Stage::Upload => self.ask(cx, |_, status| {
-                matches!(status, Status::Unflushed | Status::Flushed)
-            }),
+            Stage::Upload => {
+                self.has_unflushed = false;
+                for (place, rows) in std::mem::take(&mut self.unpolled) {
+                    self.call(cx, place, rows);
+                }
+            }
             Stage::Pause { .. } => {}
             Stage::Probe => cx.out.push(Output::Load),
         }
     }
 
-    /// Calls the leaders of the chosen partitions.
-    fn ask(&mut self, cx: &mut Context<'_>, is_chosen: impl Fn(Kind, Status) -> bool) {
+    /// Cores without coordinators are asked too, so that a silent one prolongs the hold only once.
+    fn hold(&mut self, cx: &mut Context<'_>) {
         let mut by_leader = BTreeMap::<Place, Vec<usize>>::new();
-        for (at, (partition, row)) in self
-            .survey
-            .partitions
-            .iter()
-            .zip(&mut self.rows)
-            .enumerate()
-        {
-            match partition.leader {
-                None => row.status = Status::Unavailable,
-                Some(place) if is_chosen(partition.kind, row.status) => {
-                    by_leader.entry(place).or_default().push(at);
-                }
-                Some(_) => {}
-            }
+        for ((_, place), rows) in &self.unasked {
+            by_leader.entry(*place).or_default().extend(rows);
         }
         for (place, rows) in by_leader {
             self.call(cx, place, rows);
+        }
+    }
+
+    /// Calls the leaders of one kind of partitions.
+    fn ask(&mut self, cx: &mut Context<'_>, wanted: Kind) {
+        let chosen = self.unasked.extract_if(.., |(kind, _), _| *kind == wanted);
+        for ((_, place), rows) in Vec::from_iter(chosen) {
+            // A core that has missed the hold has failed with all its rows, but may still need the release.
+            if wanted == Kind::Coordinator || self.rows[rows[0]].status == Status::Expected {
+                self.call(cx, place, rows);
+            }
         }
     }
 
@@ -266,7 +302,7 @@ impl Round {
                 timeout_ms *= HOLD_CALLS;
                 Request::Upload(page.map(|at| self.upload(at)).collect())
             }
-            Stage::Resurvey | Stage::Pause { .. } | Stage::Probe => {
+            Stage::Pass(_) | Stage::Resurvey | Stage::Pause { .. } | Stage::Probe => {
                 unreachable!("it calls no core")
             }
         };
@@ -385,43 +421,30 @@ impl Round {
             self.progressed = now;
             self.is_bucket_up = false;
         }
+        self.queue_poll(at);
     }
 
-    /// Compares the samples with a survey that was made after them.
-    fn validate(&mut self, cx: &mut Context<'_>, after: &Survey) -> Result<(), Void> {
-        let before = &self.survey;
-        if before.topics != after.topics || before.partitions.len() != after.partitions.len() {
-            return Err(Void::TopicsChanged);
+    /// Adds a row to the next poll, if it waits for its upload.
+    fn queue_poll(&mut self, at: usize) {
+        let status = self.rows[at].status;
+        if let Status::Unflushed | Status::Flushed = status {
+            let leader = self.survey.partitions[at]
+                .leader
+                .expect("its leader has sampled it");
+            self.unpolled.entry(leader).or_default().push(at);
+            self.has_unflushed |= status == Status::Unflushed;
         }
-
-        let pairs = before.partitions.iter().zip(&after.partitions);
-        for (row, (then, now)) in self.rows.iter_mut().zip(pairs) {
-            let is_stale = then != now && !mutant("O57");
-            if row.status == Status::Expected || is_stale || self.unmarked.contains(&then.key) {
-                row.status = Status::Unavailable;
-            }
-        }
-
-        let absent = self.keys_with(Status::Unavailable);
-        note_absent(cx.now, cx.timing, &mut cx.absences.unavailable, absent)
-            .map_err(Void::Unavailable)
-    }
-
-    fn keys_with(&self, status: Status) -> impl Iterator<Item = Key> {
-        let rows = self.rows.iter().zip(&self.survey.partitions);
-        rows.filter_map(move |(row, partition)| (row.status == status).then_some(partition.key))
     }
 
     /// The stage in which it waits for the remaining uploads, unless it waits no longer.
     fn after_poll(&mut self, cx: &Context<'_>) -> Option<Stage> {
-        let has = |status| self.keys_with(status).next().is_some();
-        if !has(Status::Unflushed) && !has(Status::Flushed) {
+        if self.unpolled.is_empty() {
             return None;
         }
 
         // A long transaction is no fault of its partition.
         let timeout_ns = self.began.plus_ms(self.survey.transaction_ms_max);
-        let awaits_transaction = has(Status::Unflushed) && !cx.now.reached(timeout_ns);
+        let awaits_transaction = self.has_unflushed && !cx.now.reached(timeout_ns);
         let is_stalled = cx
             .now
             .reached(self.progressed.plus_ms(cx.timing.absence_ms / 2));
@@ -436,60 +459,4 @@ impl Round {
             until_ns: cx.now.plus_ms(pause_ms),
         })
     }
-
-    fn finish(&mut self, cx: &mut Context<'_>) -> Outcome {
-        let absent = self.keys_with(Status::NotUploaded);
-        note_absent(cx.now, cx.timing, &mut cx.absences.not_uploaded, absent)
-            .map_err(Void::NotUploaded)?;
-
-        let topics = self.survey.topics.iter().map(|(&id, &number)| {
-            let partitions = Vec::new();
-            (id, TopicCut { number, partitions })
-        });
-        let mut checkpoint = Checkpoint {
-            taken_ms: self.began.wall_ms,
-            first_epoch: self.survey.first_epoch,
-            topics: topics.collect(),
-            coordinators_left_out: Vec::new(),
-        };
-
-        let mut left_out = Vec::new();
-        for (row, partition) in self.rows.drain(..).zip(&self.survey.partitions) {
-            let is_done = row.status == Status::Done;
-            if !is_done {
-                left_out.push(partition.key);
-            }
-            if partition.kind != Kind::Coordinator {
-                let topic = checkpoint.topics.entry(partition.key.topic).or_default();
-                topic.partitions.push(is_done.then_some(row.cut));
-            } else if !is_done {
-                checkpoint
-                    .coordinators_left_out
-                    .push(partition.key.partition);
-            }
-        }
-
-        Ok(Taken {
-            checkpoint: Arc::new(checkpoint),
-            left_out,
-            began: self.began,
-            catalog_version: self.survey.catalog_version,
-        })
-    }
-}
-
-/// Records which partitions are absent now. Fails with one that may not be left out yet.
-fn note_absent(
-    now: Now,
-    timing: Timing,
-    known: &mut BTreeMap<Key, Now>,
-    absent: impl Iterator<Item = Key>,
-) -> Result<(), Key> {
-    *known = absent
-        .map(|key| (key, *known.get(&key).unwrap_or(&now)))
-        .collect();
-    let recent = known
-        .iter()
-        .find(|(_, since)| !now.reached(since.plus_ms(timing.absence_ms)));
-    recent.map_or(Ok(()), |(key, _)| Err(*key))
 }

@@ -14,6 +14,8 @@ use highwater_tiering::checkpointer::{
 };
 use highwater_tiering::host::Config;
 
+/// Even three partitions take two slices.
+const SLICE_PARTITIONS: usize = 2;
 const TERM: u32 = 7;
 const INTERVAL_MS: u64 = 600_000;
 const TRANSACTION_MS_MAX: u64 = 3 * INTERVAL_MS;
@@ -132,6 +134,7 @@ impl Cluster {
 
     fn perform(&mut self, output: Output, inputs: &mut VecDeque<Input>) {
         match output {
+            Output::Slice => inputs.extend([Input::Tick, Input::Slice(SLICE_PARTITIONS)]),
             Output::Survey => {
                 inputs.push_back(Input::Surveyed(self.survey.clone()));
                 (self.meanwhile)(&mut self.survey);
@@ -274,6 +277,29 @@ fn a_new_partition_voids_the_round() {
         ..Cluster::new()
     }
     .assert_void(Void::TopicsChanged);
+}
+
+#[test]
+fn other_partitions_of_the_same_count_void_the_round() {
+    Cluster {
+        meanwhile: |survey| survey.partitions[2].key.partition += 1,
+        ..Cluster::new()
+    }
+    .assert_void(Void::TopicsChanged);
+}
+
+#[test]
+fn a_change_of_only_the_topics_is_published() {
+    let mut cluster = Cluster::new();
+    cluster.pass_ms(1);
+    cluster.survey.topics.insert([8; 16], None);
+    cluster.pass_ms(INTERVAL_MS);
+    assert_eq!(cluster.published.len(), 2, "a topic was created");
+
+    cluster.survey.topics.remove(&[8; 16]);
+    cluster.survey.topics.insert([9; 16], None);
+    cluster.pass_ms(INTERVAL_MS);
+    assert_eq!(cluster.published.len(), 3, "the last topic was replaced");
 }
 
 #[test]

@@ -12,9 +12,11 @@ use highwater_tiering::checkpointer::{Checkpointer, Input, Output, Timing, Void}
 use highwater_tiering::host::{Done, job};
 
 use super::send;
-use super::survey::survey;
+use super::survey::Surveyor;
+use crate::base::message::Message;
 use crate::base::shutdown::Stop;
 use crate::core::Core;
+use crate::owners::metadata::backlog::slice_partitions;
 use crate::owners::metadata::controller::NodeMetadata;
 use crate::owners::tiering::run;
 use crate::parts::context::Context;
@@ -22,6 +24,8 @@ use crate::parts::context::Context;
 /// A failover voids a few rounds. More in a row are worth a warning.
 const QUIET_VOID_ROUNDS: u32 = 4;
 const NAMES_LOGGED_MAX: usize = 20;
+/// Opening a log takes as long as visiting this many partitions of a round.
+const PARTITIONS_PER_LOG: usize = 4;
 
 /// The right to take checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,9 +57,10 @@ impl Mandate {
 pub(super) struct Office {
     pub mandate: Mandate,
     pub checkpointer: Checkpointer,
-    /// Of its jobs, of which one runs at a time.
+    /// Of its jobs and slices, of which one runs at a time.
     pub ticket: u64,
     wants_survey: bool,
+    surveyor: Option<Surveyor>,
     /// With the version of the catalog that has to precede it.
     unpublished: Option<(Arc<Checkpoint>, u64)>,
 }
@@ -71,6 +76,7 @@ impl Office {
             ),
             ticket: cx.policies.guards.calls.unique(),
             wants_survey: false,
+            surveyor: None,
             unpublished: None,
         }
     }
@@ -85,9 +91,10 @@ impl Office {
         }
 
         // Other nodes may act on an election before this one has applied it.
-        while self.wants_survey && metadata.log.is_applied(cx) {
+        if self.wants_survey && metadata.log.is_applied(cx) {
             self.wants_survey = false;
-            self.step(cx, Input::Surveyed(survey(cx.core)));
+            self.surveyor = Some(Surveyor::new(&cx.core.image));
+            self.request_slice(cx);
         }
 
         // A restore would lack the part of a transaction in a topic that the catalog does not list.
@@ -100,12 +107,31 @@ impl Office {
         }
     }
 
+    fn request_slice(&self, cx: &mut Context<'_>) {
+        cx.out
+            .continue_later(cx.core.id, Message::CheckpointSlice(self.ticket));
+    }
+
+    /// Continues the survey, or else the checkpointer, which waits during a survey.
+    pub fn run_slice(&mut self, cx: &mut Context<'_>) {
+        let count = PARTITIONS_PER_LOG * slice_partitions(cx.core).div_ceil(cx.core.cores);
+        let Some(surveyor) = &mut self.surveyor else {
+            return self.step(cx, Input::Slice(count));
+        };
+        let Some(survey) = surveyor.run_slice(cx.core, count) else {
+            return self.request_slice(cx);
+        };
+        self.surveyor = None;
+        self.step(cx, Input::Surveyed(survey));
+    }
+
     pub fn step(&mut self, cx: &mut Context<'_>, input: Input) {
         let mut outputs = Vec::new();
         self.checkpointer.step(cx.now, input, &mut outputs);
         for output in outputs {
             match output {
                 Output::Survey => self.wants_survey = true,
+                Output::Slice => self.request_slice(cx),
                 Output::Send(place, ticket, request) => {
                     let core = place.core.0;
                     send(

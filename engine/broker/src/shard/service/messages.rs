@@ -77,6 +77,7 @@ impl Shard {
             Message::Compact => policies.compaction.step(core, now, out),
             Message::Tier => self.step_tiers(now, Input::Tick, out),
             Message::Checkpoint(node, envelope) => self.step_checkpoint(now, node, *envelope, out),
+            Message::CheckpointSlice(ticket) => self.continue_checkpoint(now, ticket, out),
             Message::Bucket(done) => self.step_tiers(now, Input::Done(done), out),
             Message::OpsSlice => self.step_questions(now, out),
             Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
@@ -126,12 +127,18 @@ impl Shard {
         owners.checkpoints.receive(&mut cx, from, envelope);
     }
 
-    fn step_tiers(&mut self, now: Now, input: Input, out: &mut Outbox<Message>) {
+    fn continue_checkpoint(&mut self, now: Now, ticket: u64, out: &mut Outbox<Message>) {
         let (owners, mut cx) = self.split(now, out);
-        if let Input::Done(done) = &input
-            && let Done::Checkpoint(ticket, result) = &**done
+        owners.checkpoints.run_slice(&mut cx, ticket);
+    }
+
+    fn step_tiers(&mut self, now: Now, mut input: Input, out: &mut Outbox<Message>) {
+        let (owners, mut cx) = self.split(now, out);
+        if let Input::Done(done) = &mut input
+            && let Done::Checkpoint(ticket, result) = &mut **done
         {
-            return owners.checkpoints.stored(&mut cx, *ticket, result.clone());
+            let result = std::mem::replace(result, Ok(None));
+            return owners.checkpoints.stored(&mut cx, *ticket, result);
         }
         if let Input::Done(done) = &input
             && let Done::Other(ticket, result) = &**done

@@ -28,7 +28,10 @@ pub(super) fn of_message(message: &Message) -> Work {
         Message::Coordinator(_) | Message::Queue(_) | Message::Call(..) => Work::Coordinators,
         Message::Replicator(_) => Work::Replication,
         Message::Compact => Work::Compaction,
-        Message::Tier | Message::Bucket(_) | Message::Checkpoint(..) => Work::Tiering,
+        Message::Tier
+        | Message::Bucket(_)
+        | Message::Checkpoint(..)
+        | Message::CheckpointSlice(_) => Work::Tiering,
         Message::LongResponse | Message::SliceReplies(_) | Message::SliceResponses(_) => {
             Work::Response
         }
