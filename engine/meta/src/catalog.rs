@@ -101,6 +101,66 @@ fn archive_records(image: &Image) -> Vec<MetadataRecord> {
     records
 }
 
+/// The topics of an image, with all their texts in one buffer. Allocating each would take a core too long.
+#[derive(Default)]
+struct PackedTopics {
+    /// Each topic without its texts, and the number of its overrides.
+    topics: Vec<(CatalogTopic, usize)>,
+    /// Of each topic the name, and then the key and value of each override.
+    texts: String,
+    lengths: Vec<usize>,
+}
+
+impl PackedTopics {
+    fn of(image: &Image) -> PackedTopics {
+        let mut packed = PackedTopics::default();
+        packed.topics.reserve(image.topic_count());
+        for (topic, number) in image.numbered_topics() {
+            let assignment = image.cluster.partition(topic.partition(0));
+            let bare = CatalogTopic {
+                id: topic.id.0,
+                partitions: topic.partitions,
+                replication_factor: assignment.map_or(-1, |it| it.target.nodes.len() as i32),
+                number,
+                is_compacted: topic.config.compacts,
+                ..CatalogTopic::default()
+            };
+            packed.topics.push((bare, topic.overrides.len()));
+
+            packed.push_text(&topic.name);
+            for (key, value) in &topic.overrides {
+                packed.push_text(key);
+                packed.push_text(value);
+            }
+        }
+        packed
+    }
+
+    fn push_text(&mut self, text: &str) {
+        self.texts.push_str(text);
+        self.lengths.push(text.len());
+    }
+
+    /// The topics in the order of their names.
+    fn unpack(self) -> Vec<CatalogTopic> {
+        let (mut rest, mut lengths) = (self.texts.as_str(), self.lengths.into_iter());
+        let mut next_text = || {
+            let (text, after) = rest.split_at(lengths.next().expect("each text has a length"));
+            rest = after;
+            text.to_owned()
+        };
+
+        let mut topics = Vec::with_capacity(self.topics.len());
+        for (mut topic, overrides) in self.topics {
+            topic.name = next_text();
+            topic.overrides = (0..overrides).map(|_| (next_text(), next_text())).collect();
+            topics.push(topic);
+        }
+        topics.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        topics
+    }
+}
+
 impl Catalog {
     /// Whether a cluster can have written it.
     #[must_use]
@@ -113,24 +173,13 @@ impl Catalog {
 
     /// Copies what it needs of the image. The result does the costly rest, on any thread.
     pub fn of(image: &Image) -> impl FnOnce() -> Catalog + Send + use<> {
-        let topics = image.topics_by_name().map(|it| CatalogTopic {
-            id: it.id.0,
-            name: it.name.to_string(),
-            partitions: it.partitions,
-            replication_factor: image
-                .cluster
-                .partition(it.partition(0))
-                .map_or(-1, |it| it.target.nodes.len() as i32),
-            number: image.tier_number(it),
-            is_compacted: it.config.compacts,
-            overrides: it.overrides.clone(),
-        });
+        let topics = PackedTopics::of(image);
         let is_standalone = image.cluster.nodes().next().is_none();
         let is_archive = is_standalone || image.cluster.version() >= ARCHIVE;
 
         let defaults = KEPT_DEFAULTS.into_iter().filter_map(topic::find);
         let catalog = Catalog {
-            topics: topics.collect(),
+            topics: Vec::new(),
             topic_defaults: defaults
                 .map(|key| (key.name.to_owned(), image.defaults().value(key)))
                 .collect(),
@@ -154,9 +203,53 @@ impl Catalog {
         move || {
             records.extend(security.records());
             Catalog {
+                topics: topics.unpack(),
                 batches: batches_of(&records),
                 ..catalog
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::TopicConfig;
+    use crate::image::tiers::ENABLE;
+
+    #[test]
+    fn a_catalog_has_the_topics_of_one_moment_in_the_order_of_their_names() {
+        let settings = [("retention.ms", "5"), (ENABLE, "true")]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let mut image = Image::new(1, TopicConfig::default());
+        let mut expected = Vec::new();
+        for (id, name, overrides, number) in [
+            (4, "a", 2, Some(1)),
+            (1, "bb", 0, None),
+            (3, "c", 1, None),
+            (2, "d", 2, Some(2)),
+        ] {
+            let overrides = settings[..overrides].to_vec();
+            image.apply(&MetadataRecord::Topic {
+                topic_id: [id; 16],
+                name: name.into(),
+                partitions: 3,
+                core_slot_base: 0,
+                config: overrides.clone(),
+            });
+            expected.push(CatalogTopic {
+                id: [id; 16],
+                name: name.into(),
+                partitions: 3,
+                replication_factor: -1,
+                number,
+                is_compacted: false,
+                overrides,
+            });
+        }
+
+        let build = Catalog::of(&image);
+        image.apply(&MetadataRecord::TopicDeleted { topic_id: [2; 16] });
+        assert_eq!(build().topics, expected);
     }
 }

@@ -8,7 +8,7 @@ use highwater_base::{PartitionIndex, TopicId};
 use highwater_consensus::Partition;
 use rkyv::{Archive, Deserialize, Serialize};
 
-use crate::image::tiers::{Phase, TierRecord, Tiers};
+use crate::image::tiers::{Phase, TierRecord, Tiers, ascending_lookup};
 use crate::image::{Effect, Image};
 use crate::record::MetadataRecord;
 
@@ -268,9 +268,12 @@ impl Tiers {
 impl Image {
     /// The records that may be logged once the catalog of this image is in the bucket.
     pub fn pending_listings(&self) -> impl Iterator<Item = ArchiveRecord> {
-        let topics = self.tiers.live.keys().filter_map(|id| self.topic(*id));
-        topics
-            .filter(|topic| self.tiers.archive.listed_partitions(topic.id) < topic.partitions)
+        let mut live = ascending_lookup(&self.tiers.live);
+        let mut listed = ascending_lookup(&self.tiers.archive.listed);
+        self.topics
+            .values()
+            .filter(move |topic| listed(topic.id).unwrap_or(0) < topic.partitions)
+            .filter(move |topic| live(topic.id).is_some())
             .filter(|topic| self.tier_number(topic).is_some())
             .filter_map(|topic| self.tiers.listing(topic.id, topic.partitions))
     }

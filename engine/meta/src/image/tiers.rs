@@ -117,6 +117,17 @@ pub fn is_enabled(overrides: &[(String, String)]) -> bool {
         .any(|(key, value)| key == ENABLE && value == "true")
 }
 
+/// Looks up ascending ids by one walk through the map, which is much faster than a search for each.
+pub(super) fn ascending_lookup(map: &BTreeMap<TopicId, u32>) -> impl FnMut(TopicId) -> Option<u32> {
+    let mut entries = map.iter().peekable();
+    move |wanted| {
+        while entries.next_if(|(id, _)| **id < wanted).is_some() {}
+        entries
+            .next_if(|(id, _)| **id == wanted)
+            .map(|(_, value)| *value)
+    }
+}
+
 impl Tiers {
     /// Whether a topic has ever been tiered, or the cluster restored.
     #[must_use]
@@ -281,14 +292,25 @@ impl Image {
     /// The number of a topic that is uploaded. Group offsets are, as soon as the cluster has a bucket.
     #[must_use]
     pub fn tier_number(&self, topic: &Topic) -> Option<u32> {
+        self.usable_number(topic, self.tiers.live.get(&topic.id).copied())
+    }
+
+    /// The topics of [`Image::topics_by_name`] sorted by id, with their [`Image::tier_number`].
+    pub fn numbered_topics(&self) -> impl Iterator<Item = (&Topic, Option<u32>)> {
+        let has_name = move |topic: &&Topic| {
+            self.by_name.len() == self.topics.len()
+                || self.by_name.get(&topic.name) == Some(&topic.id)
+        };
+        let mut live = ascending_lookup(&self.tiers.live);
+        let topics = self.topics.values().filter(has_name);
+        topics.map(move |topic| (topic, self.usable_number(topic, live(topic.id))))
+    }
+
+    fn usable_number(&self, topic: &Topic, live: Option<u32>) -> Option<u32> {
         if *topic.name == *OFFSETS.name {
             return (self.tiers.phase == Phase::Active).then_some(0);
         }
-        self.tiers
-            .live
-            .get(&topic.id)
-            .copied()
-            .filter(|_| !topic.config.is_being_restored())
+        live.filter(|_| !topic.config.is_being_restored())
     }
 
     /// The only leader epoch of a topic on a standalone node. Internal topics may precede a restore.

@@ -27,7 +27,8 @@ use crate::parts::context::Context;
 const PUBLICATION: u64 = 0;
 const PURGE: u64 = 1;
 const RETIRED_PER_STEP: usize = 256;
-const LISTED_PER_STEP: usize = 1024;
+/// A core applies these records in one turn.
+const LISTED_PER_STEP: usize = 128;
 
 /// A job that claims the bucket or writes a renewal, and that may publish a catalog after that.
 #[derive(Debug)]
@@ -133,10 +134,12 @@ impl Publisher {
         }
 
         let topics = (owner, image.topic_count(), image.tiers.last_number);
-        let is_awaited = self.published != image.version() && !pending_listings(cx.core).is_empty();
-        let is_urgent = std::mem::replace(&mut self.topics, topics) != topics
-            || (is_awaited || !is_confirmed) && self.problem.is_none();
-        if is_urgent || cx.now.reached(self.publish_at_ns) {
+        let is_awaited =
+            || self.published != image.version() && !pending_listings(cx.core).is_empty();
+        let is_due = std::mem::replace(&mut self.topics, topics) != topics
+            || cx.now.reached(self.publish_at_ns)
+            || self.problem.is_none() && (!is_confirmed || is_awaited());
+        if is_due {
             self.publish_at_ns = cx
                 .now
                 .plus_ms((config.interval_ms / 10).min(config.renewal_ms()));

@@ -39,15 +39,15 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     let names = Vec::from_iter(request.topics.iter().map(str::to_owned));
     let until_ms = Some(request.until_ms).filter(|ms| *ms >= 0);
     let image = &cx.core.image;
-    let own = OwnTopics::from_iter(image.topics_by_name().filter_map(|topic| {
-        let key = (topic.id.0, image.tier_number(topic)?);
+    let own = Vec::from_iter(image.numbered_topics().filter_map(|(topic, number)| {
+        let key = (topic.id.0, number?);
         Some((key, (topic.partitions, topic.config.total_retention())))
     }));
 
     let respond = async move |bucket: &dyn Bucket, bytes: &mut Vec<u8>| {
         let code = ErrorCode::KafkaStorageError;
         match read(bucket, id, &names, until_ms).await {
-            Ok(catalog) => encode(&catalog, &own, version, bytes),
+            Ok(catalog) => encode(&catalog, &OwnTopics::from_iter(own), version, bytes),
             Err(error) => encode_error(code, &error.to_string(), version, bytes),
         }
     };
