@@ -14,7 +14,10 @@ use crate::record::MetadataRecord;
 /// The effect of a change of settings on the records.
 #[derive(Debug, Default)]
 pub struct Impact<'a> {
-    pub topics: Vec<(&'a Topic, Tightening)>,
+    /// The result for a change of one topic.
+    pub topic: Option<(&'a Topic, Tightening)>,
+    /// A change of the brokers' settings may affect any topic.
+    pub defaults: Option<NewDefaults>,
     /// A mirror's copy goes back to the retention of its source, which this cluster does not know.
     pub follows_source: bool,
 }
@@ -45,22 +48,26 @@ pub fn impact_of<'a>(
         {
             let new = image.config_with(topic, config);
             impact.follows_source |= follows_source(&topic.config, &new);
-            impact.add(topic, &new);
+            impact.topic = topic.config.tightening(&new).map(|it| (topic, it));
         } else if let MetadataRecord::BrokerConfig { node_id, config } = record {
             let changed = image.defaults_with(node_id.map_or(Layer::Cluster, Layer::Node), config);
-            for topic in image.topics_by_name() {
-                impact.add(topic, &changed.config_with(topic, &topic.overrides));
-            }
+            impact.defaults = Some(NewDefaults(Box::new(changed)));
         }
     }
     Ok(impact)
 }
 
-impl<'a> Impact<'a> {
-    fn add(&mut self, topic: &'a Topic, new: &TopicConfig) {
-        if let Some(tightening) = topic.config.tightening(new) {
-            self.topics.push((topic, tightening));
-        }
+/// The defaults that would be in force after a change.
+#[derive(Debug)]
+pub struct NewDefaults(Box<Image>);
+
+impl NewDefaults {
+    /// The limits of a topic that these defaults would make stricter.
+    #[must_use]
+    pub fn tightening(&self, topic: &Topic) -> Option<Tightening> {
+        topic
+            .config
+            .tightening(&self.0.config_with(topic, &topic.overrides))
     }
 }
 

@@ -3,37 +3,49 @@
 //! The response has a row for each partition that the change affects, or for those of them that the request
 //! lists. A row of a partition that is led elsewhere names its leader, whom the client asks next.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::{ErrorCode, Now, TopicId};
 use highwater_meta::change::{ChangeError, ConfigChange, ConfigOperation, ConfigTarget};
 use highwater_meta::controller::floor;
-use highwater_meta::controller::preview::impact_of;
+use highwater_meta::controller::preview::{NewDefaults, impact_of};
 use highwater_meta::image::Topic;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
-use highwater_wire::Array;
+use highwater_wire::array::UnreadArray;
 use highwater_wire::preview_action::{
     BROKER_SETTINGS, DELETE_RECORDS, DELETE_TOPIC, TOPIC_SETTINGS,
 };
 use highwater_wire::preview_deletion::{
-    PreviewDeletionRequest, PreviewDeletionResponse, PreviewedPartition,
+    PreviewDeletionRequest, PreviewDeletionResponse, PreviewedPartition, ProposedPartition,
 };
+use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, as_code, check_entries};
 use crate::base::message::{Query, QueryResult};
 use crate::base::preview::Proposal;
-use crate::base::request::Arrived;
+use crate::base::request::{Arrived, Request};
 use crate::core::Core;
-use crate::core::access::Access;
-use crate::core::gather::{Finish, Replies};
-use crate::parts::query::TopicQuery;
+use crate::core::access::{Access, Permit};
+use crate::parts::long_responses::{Rows, Slice};
+use crate::parts::query::{QUERIES_MAX, TopicQuery};
+
+/// The partitions that one slice queries, or reads from the request.
+const SLICE_PARTITIONS: usize = 256;
+/// Working out a topic's new settings takes as long as querying this many partitions.
+const TOPIC_COST: usize = 4;
+/// The memory of a partition, until it is encoded and afterwards.
+const ROW_BYTES: usize = 64;
 
 const HIDDEN_TOPICS: &str = "the change affects topics that you may not describe";
 const FOLLOWS_SOURCE: &str = "the copy takes on the retention of its source; `highwater mirror create \
      --replace --follow-source --dry-run` counts what that deletes";
 
-/// What the metadata says of a change, before any partition has been asked.
+/// What the metadata says of a change, and the partitions that have yet to be asked.
 #[derive(Default)]
 struct Plan {
     now: Now,
@@ -42,22 +54,37 @@ struct Plan {
     /// Why the change may delete more than the rows show.
     uncounted: Option<&'static str>,
     deletes_topic: bool,
-    /// The topic and partition of each query.
+    /// The partitions of the request. All of them move to `listed` before the first query.
+    unread: UnreadArray,
+    /// By topic and partition, the offset for DeleteRecords. `None` stands for all partitions.
+    listed: Option<BTreeMap<String, BTreeMap<i32, i64>>>,
+    lists_too_many: bool,
+    current: Option<Affected>,
+    /// New defaults, until they have been tried on all topics, and the name of the last one tried.
+    defaults: Option<(NewDefaults, Arc<str>)>,
+    /// The topic and partition of each query of the current slice.
     rows: Vec<(Arc<str>, i32)>,
 }
 
-type Affected<'a> = Vec<(&'a Topic, Proposal)>;
+/// A topic whose partitions are being queried. All its slices use one id, even if its name is reused.
+struct Affected {
+    name: Arc<str>,
+    id: Result<Permit<TopicId>, ErrorCode>,
+    proposal: Proposal,
+    /// Its partitions that are left, unless the request lists some.
+    partitions: Range<i32>,
+}
 
 fn failure(code: ErrorCode) -> ChangeError {
     ChangeError::new(code, code.message())
 }
 
 impl Plan {
-    fn affected<'a>(
+    fn begin(
         &mut self,
-        access: Access<'a>,
+        access: Access<'_>,
         request: &PreviewDeletionRequest<'_>,
-    ) -> Result<Affected<'a>, ChangeError> {
+    ) -> Result<(), ChangeError> {
         let name = request.name;
         let topic = || {
             let id = access.topic(name).map_err(failure)?.id;
@@ -90,12 +117,15 @@ impl Plan {
                     .err()
                     .map(|error| error.message);
                 // An attached topic has no records of its own.
-                let has_records = !topic.config.is_attached;
-                Ok(Vec::from_iter(
-                    has_records.then_some((topic, Proposal::DeleteTopic)),
-                ))
+                if !topic.config.is_attached {
+                    self.begin_topic(access, topic, Proposal::DeleteTopic);
+                }
+                Ok(())
             }
-            DELETE_RECORDS => Ok(vec![(topic()?, Proposal::DeleteRecords { before: -1 })]),
+            DELETE_RECORDS => {
+                self.begin_topic(access, topic()?, Proposal::DeleteRecords { before: -1 });
+                Ok(())
+            }
             action => Err(ChangeError::new(
                 ErrorCode::InvalidRequest,
                 format!("action is {action}; allowed is {TOPIC_SETTINGS} to {DELETE_RECORDS}"),
@@ -103,12 +133,12 @@ impl Plan {
         }
     }
 
-    fn reconfigured<'a>(
+    fn reconfigured(
         &mut self,
-        access: Access<'a>,
+        access: Access<'_>,
         target: ConfigTarget,
         request: &PreviewDeletionRequest<'_>,
-    ) -> Result<Affected<'a>, ChangeError> {
+    ) -> Result<(), ChangeError> {
         let operations = request.settings.iter().map(|setting| {
             let operation = setting
                 .value
@@ -128,56 +158,81 @@ impl Plan {
         let impact = impact_of(change, &access.core.image, &broker_ids)?;
 
         self.uncounted = impact.follows_source.then_some(FOLLOWS_SOURCE);
-        let mut affected = Vec::new();
-        for (topic, tightening) in impact.topics {
-            if access.sees(ResourceType::Topic, &topic.name) {
-                affected.push((topic, Proposal::Settings(tightening)));
-            } else {
-                self.uncounted = Some(HIDDEN_TOPICS);
-            }
+        self.defaults = impact.defaults.map(|it| (it, Arc::default()));
+        if let Some((topic, tightening)) = impact.topic {
+            self.begin_topic(access, topic, Proposal::Settings(tightening));
         }
-        Ok(affected)
+        Ok(())
     }
 
-    fn queries(
-        &mut self,
-        access: Access<'_>,
-        request: &PreviewDeletionRequest<'_>,
-    ) -> Result<Vec<TopicQuery>, ChangeError> {
-        let mut listed: BTreeMap<&str, BTreeMap<i32, i64>> = BTreeMap::new();
-        for row in request.partitions.iter().flat_map(|rows| rows.iter()) {
-            listed
-                .entry(row.topic)
-                .or_default()
-                .insert(row.partition_index, row.before);
+    fn begin_topic(&mut self, access: Access<'_>, topic: &Topic, proposal: Proposal) {
+        if matches!(proposal, Proposal::Settings(_))
+            && !access.sees(ResourceType::Topic, &topic.name)
+        {
+            self.uncounted = Some(HIDDEN_TOPICS);
+            return;
         }
+        self.current = Some(Affected {
+            name: Arc::clone(&topic.name),
+            id: match self.lists_too_many {
+                true => Err(ErrorCode::InvalidRequest),
+                false => access.topic_id(&topic.name),
+            },
+            proposal,
+            partitions: 0..topic.partitions as i32,
+        });
+    }
 
-        let mut queries = Vec::new();
-        for (topic, proposal) in self.affected(access, request)? {
-            let id = access.topic_id(&topic.name);
-            let offsets = match request.partitions {
-                Some(_) => listed.remove(&*topic.name).unwrap_or_default(),
-                None => (0..topic.partitions as i32)
-                    .map(|partition| (partition, -1))
-                    .collect(),
-            };
-            for (partition, offset) in offsets {
-                let mut proposal = Box::new(proposal);
-                if let Proposal::DeleteRecords { before } = &mut *proposal {
-                    *before = offset;
-                }
-                self.rows.push((Arc::clone(&topic.name), partition));
-                queries.push((
-                    id,
-                    partition,
-                    Query::Preview {
-                        proposal,
-                        now: self.now,
-                    },
-                ));
-            }
+    /// Tries the new defaults on one more topic.
+    fn try_next_topic(&mut self, access: Access<'_>) {
+        let Some((defaults, last)) = self.defaults.take() else {
+            return;
+        };
+        let Some(topic) = access
+            .core
+            .image
+            .topics_from(&last)
+            .find(|it| it.name != last)
+        else {
+            return;
+        };
+        if let Some(tightening) = defaults.tightening(topic) {
+            self.begin_topic(access, topic, Proposal::Settings(tightening));
         }
-        Ok(queries)
+        self.defaults = Some((defaults, Arc::clone(&topic.name)));
+    }
+
+    /// The query for the next partition of the current topic.
+    fn next_query(&mut self) -> Option<TopicQuery> {
+        let topic = self.current.as_mut()?;
+        let (partition, before) = match &mut self.listed {
+            Some(listed) => listed.get_mut(&*topic.name)?.pop_first()?,
+            None => (topic.partitions.next()?, -1),
+        };
+        let proposal = Box::new(match topic.proposal {
+            Proposal::DeleteRecords { .. } => Proposal::DeleteRecords { before },
+            Proposal::Settings(_) | Proposal::DeleteTopic => topic.proposal,
+        });
+
+        self.rows.push((Arc::clone(&topic.name), partition));
+        let now = self.now;
+        Some((topic.id, partition, Query::Preview { proposal, now }))
+    }
+
+    fn end_topic(&mut self) {
+        if let (Some(topic), Some(listed)) = (self.current.take(), &mut self.listed) {
+            listed.remove(&*topic.name);
+        }
+    }
+
+    /// The expected memory of the request and its response.
+    fn expected_bytes(&self, core: &Core) -> usize {
+        let rows = match (&self.listed, &self.defaults) {
+            (Some(_), _) => self.unread.len(),
+            (None, Some(_)) => core.image.partition_count(),
+            (None, None) => self.current.as_ref().map_or(0, |it| it.partitions.len()),
+        };
+        2 * self.unread.bytes() + (1 + rows) * ROW_BYTES
     }
 }
 
@@ -188,27 +243,19 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         request.partitions.map_or(0, |rows| rows.len()),
     ])?;
 
-    let mut plan = Plan {
+    let unread = request.partitions.map(UnreadArray::of).unwrap_or_default();
+    let mut plan = Box::new(Plan {
         now: cx.now,
+        listed: request.partitions.map(|_| BTreeMap::new()),
+        lists_too_many: unread.len() > QUERIES_MAX,
+        unread,
         ..Plan::default()
-    };
-    let queries = plan
-        .queries(cx.core.access(&arrived.request), &request)
-        .unwrap_or_else(|error| {
-            plan.error = Some(error);
-            Vec::new()
-        });
+    });
+    plan.error = plan.begin(cx.core.access(&arrived.request), &request).err();
 
-    let finish: Finish<QueryResult> =
-        Box::new(move |core, out, held, replies| held.respond(core, out, encode, &(plan, replies)));
-    cx.queries.gather_for(
-        cx.core,
-        cx.policies,
-        arrived.hold(),
-        finish,
-        queries,
-        cx.out,
-    );
+    let bytes = plan.expected_bytes(cx.core);
+    cx.long_responses
+        .begin(cx.core, arrived.request, plan, bytes, cx.out);
     Ok(())
 }
 
@@ -219,44 +266,88 @@ fn leader_of(core: &Core, topic: &str, partition: i32) -> Option<i32> {
     )
 }
 
-fn encode(to: Respond<'_>, (plan, replies): &(Plan, Replies<QueryResult>)) -> Encoded {
-    let mut rejection = plan.rejection.as_deref();
-    let mut rows = Vec::with_capacity(plan.rows.len());
-    for ((topic, partition), reply) in plan.rows.iter().zip(replies.iter()) {
-        let mut row = PreviewedPartition {
-            topic,
-            partition_index: *partition,
-            ..Default::default()
-        };
-        if let QueryResult::Forecast(forecast) = reply {
-            row.start = forecast.start.0;
-            row.new_start = forecast.new_start.0;
-            row.restorable_end = forecast.restorable_end.0;
-            row.is_upper_bound = forecast.is_upper_bound;
-            rejection = rejection.or(forecast.rejection.as_deref());
-        } else if let QueryResult::Error(code) = *reply {
-            row.error_code = as_code(code);
-            if code == ErrorCode::NotLeaderOrFollower {
-                row.leader_id = leader_of(to.core, topic, *partition).unwrap_or(-1);
+impl Rows for Plan {
+    fn next_queries(&mut self, core: &Core, request: &Request) -> Vec<TopicQuery> {
+        let (mut queries, mut cost) = (Vec::new(), 0);
+        while cost < SLICE_PARTITIONS && !self.is_empty() {
+            if let Some(row) = self.unread.pop::<ProposedPartition<'_>>() {
+                let topic = self
+                    .listed
+                    .get_or_insert_default()
+                    .entry(row.topic.to_owned());
+                topic.or_default().insert(row.partition_index, row.before);
+                cost += 1;
+            } else if let Some(query) = self.next_query() {
+                queries.push(query);
+                cost += 1;
+            } else {
+                self.end_topic();
+                self.try_next_topic(core.access(request));
+                cost += TOPIC_COST;
             }
-        } else {
-            row.error_code = as_code(ErrorCode::UnknownServerError);
         }
-        rows.push(row);
+        queries
     }
 
-    let undo_hours = to.core.node.config.delete_retention_hours as i64;
-    let response = PreviewDeletionResponse {
-        error_code: plan.error.as_ref().map_or(0, |error| as_code(error.code)),
-        error_message: plan.error.as_ref().map(|error| error.message.as_str()),
-        now_ms: plan.now.wall_ms,
-        undo_hours,
-        // Only a standalone node restores a topic from its quarantine.
-        is_quarantined: plan.deletes_topic && undo_hours > 0 && to.core.cluster.is_none(),
-        rejection,
-        uncounted: plan.uncounted,
-        partitions: Array::from(&rows),
-        ..Default::default()
-    };
-    response.encode(to.version, to.bytes)
+    fn encode_slice(
+        &mut self,
+        core: &Core,
+        request: &Request,
+        replies: &[QueryResult],
+    ) -> Result<Slice, EncodeError> {
+        let mut slice = Slice::default();
+        for ((topic, partition), reply) in std::mem::take(&mut self.rows).iter().zip(replies) {
+            let mut row = PreviewedPartition {
+                topic,
+                partition_index: *partition,
+                ..Default::default()
+            };
+            if let QueryResult::Forecast(forecast) = reply {
+                row.start = forecast.start.0;
+                row.new_start = forecast.new_start.0;
+                row.restorable_end = forecast.restorable_end.0;
+                row.is_upper_bound = forecast.is_upper_bound;
+                if self.rejection.is_none() {
+                    self.rejection = forecast.rejection.as_deref().map(String::from);
+                }
+            } else if let QueryResult::Error(code) = *reply {
+                row.error_code = as_code(code);
+                if code == ErrorCode::NotLeaderOrFollower {
+                    row.leader_id = leader_of(core, topic, *partition).unwrap_or(-1);
+                }
+            } else {
+                row.error_code = as_code(ErrorCode::UnknownServerError);
+            }
+            slice.push(request, &row)?;
+        }
+        Ok(slice)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.current.is_none() && self.defaults.is_none()
+    }
+
+    fn encode_blank(
+        &self,
+        core: &Core,
+        request: &Request,
+        count: usize,
+        bytes: &mut Vec<u8>,
+    ) -> Encoded {
+        let rows = vec![PreviewedPartition::default(); count];
+        let undo_hours = core.node.config.delete_retention_hours as i64;
+        let response = PreviewDeletionResponse {
+            error_code: self.error.as_ref().map_or(0, |error| as_code(error.code)),
+            error_message: self.error.as_ref().map(|error| error.message.as_str()),
+            now_ms: self.now.wall_ms,
+            undo_hours,
+            // Only a standalone node restores a topic from its quarantine.
+            is_quarantined: self.deletes_topic && undo_hours > 0 && core.cluster.is_none(),
+            rejection: self.rejection.as_deref(),
+            uncounted: self.uncounted,
+            partitions: Array::from(&rows),
+            ..Default::default()
+        };
+        response.encode(request.version, bytes)
+    }
 }
