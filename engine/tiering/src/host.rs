@@ -188,7 +188,9 @@ impl Tiering {
             .resize_with(logs.0.len().max(log.0 as usize + 1), || None);
         let slot = &mut logs.0[log.0 as usize];
         let former = slot.take();
-        led.remove(&log);
+        if !leads || settings.is_none() {
+            led.remove(&log);
+        }
         *slot = settings.map(|settings| {
             if !leads {
                 return Tiered::Follower(settings);

@@ -137,6 +137,15 @@ pub(crate) fn follow(core: &mut Core, log: LogId) {
         core.logs[log].first_kept = Offset(it.first_kept);
     }
 
+    // An election may get here before the slice that configures the log. The store and the tiers must
+    // switch together, or the store's retention would delete records that wait for their upload.
+    if settings.is_some() != core.tiers.settings(log).is_some()
+        && let Some(key) = core.store.key(log)
+        && let Some(topic) = core.image.topic(key.topic_id)
+    {
+        core.store.set_config(log, topic.config.log_config());
+    }
+
     let is_confirmed = match core.logs[log].leadership {
         Leadership::Leads | Leadership::Frozen => true,
         Leadership::Unconfirmed { begins_at } | Leadership::Held { begins_at } => {
