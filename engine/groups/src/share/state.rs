@@ -44,8 +44,9 @@ impl DeliveryState {
 
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = vec![0, 0];
+        let mut bytes = Vec::with_capacity(size_of::<Self>() + self.runs.len());
         let out = &mut bytes;
+        0i16.put(out);
         self.state_epoch.put(out);
         self.lease.put(out);
         self.leader_epoch.put(out);

@@ -181,18 +181,21 @@ pub(super) fn handle_alter(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arriv
     let denial = access.denial(Operation::Read, ResourceType::Group, group);
     let mut request = ClientRequest::new(arrived.hold(), encode_alter);
     let mut log = ChangeLog::of(access);
-    let mut offsets = BTreeMap::new();
+    let mut offsets = Vec::new();
     for topic in decoded.topics {
         let name = topic.topic_name;
+        let entry = access.topic(name).and_then(|it| {
+            if super::offset_commit::is_late_copy(access, name) {
+                return Err(ErrorCode::PolicyViolation);
+            }
+            Ok(it)
+        });
         for alter::RequestPartition {
             partition_index: number,
             start_offset: offset,
         } in topic.partitions
         {
-            let id = access.topic(name).and_then(|it| {
-                if super::offset_commit::is_late_copy(access, name) {
-                    return Err(ErrorCode::PolicyViolation);
-                }
+            let id = entry.and_then(|it| {
                 it.has_partition(number)
                     .then_some(it.id)
                     .ok_or(ErrorCode::UnknownTopicOrPartition)
@@ -208,7 +211,10 @@ pub(super) fn handle_alter(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arriv
     log.finish();
     cx.ask(
         request,
-        [ask::Share(group.into(), ShareCommand::Reset(offsets))],
+        [ask::Share(
+            group.into(),
+            ShareCommand::Reset(BTreeMap::from_iter(offsets)),
+        )],
     );
     Ok(())
 }
