@@ -5,7 +5,7 @@ import struct
 import time
 from pathlib import Path
 
-from kit import bucket, groups, kafka, operations, procedures, queues
+from kit import bucket, groups, kafka, messages, operations, procedures, queues
 from kit.checks import running
 from kit.mirrors import Mirror
 from kit.procedures import command
@@ -13,7 +13,7 @@ from kit.protocol import Api
 from kit.records import record_batch
 from kit.waiting import until
 from tail import many_topics
-from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, turn_meter
+from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, check, turn_meter
 
 pytestmark = MARKS
 ROUND_S = 0.5
@@ -21,6 +21,9 @@ HOUSEKEEPING = f"log_retention_check_interval_ms={int(ROUND_S * 1000)}"
 # Six tables, each of which is as full as a table can be.
 TABLES, PRODUCERS = 6, 10_000
 PIPELINED = 50
+TIERED = [f"topic-{it}" for it in range(2000)]
+# All logs stop their uploads in the turn of a claim. This is about twice its time.
+KNOWN_CLAIM_MS = 120
 
 
 class Node:
@@ -40,6 +43,9 @@ class Node:
     def get(self, *paths):
         for path in paths:
             self.measure(path, lambda _, path=path: operations.get(self.broker, path))
+
+    def call(self, api, /, **request):
+        self.measure(api, lambda _: many_topics.call(self.connection, api, 0, **request))
 
     def metric(self, name):
         return procedures.metric([self.broker], 0, name)
@@ -210,27 +216,65 @@ def test_many_connections_make_no_long_turn(args):
         node.watch("checks for idle connections", 1)
 
 
+def create_tiered(node, names):
+    configs = [{"name": "remote.storage.enable", "value": "true"}]
+    shape = {"num_partitions": 10, "replication_factor": -1, "configs": configs}
+    topics = [{"name": it, **shape} for it in names]
+    many_topics.call(node.connection, "CreateTopics", 4, topics=topics)
+
+
 @contextlib.contextmanager
-def tiered(args, directory, topic_count, interval_ms):
+def tiered(args, directory, interval_ms):
     sets = bucket.Directory(directory / "bucket").settings()
     with watched(args, *sets, f"tier_upload_interval_ms={interval_ms}") as node:
-        configs = [{"name": "remote.storage.enable", "value": "true"}]
-        shape = {"num_partitions": 10, "replication_factor": -1, "configs": configs}
-        for first in range(0, topic_count, 100):
-            topics = [{"name": f"topic-{it}", **shape} for it in range(first, first + 100)]
-            many_topics.call(node.connection, "CreateTopics", 4, topics=topics)
+        for first in range(0, len(TIERED), 100):
+            create_tiered(node, TIERED[first:first + 100])
         yield node
 
 
 def test_many_tiered_logs_make_no_long_turn(args, directory):
-    with tiered(args, directory, 2000, 600_000) as node:
+    with tiered(args, directory, 600_000) as node:
         node.watch("scans", 1.2)
         node.get("/metrics")
 
 
+def test_the_requests_about_a_bucket_make_no_long_turn(args, directory):
+    with tiered(args, directory, 600_000) as node:
+
+        def attach(attempt):
+            many_topics.call(node.connection, "AttachTopic", 0, name=f"view-{attempt}", number=1,
+                             partitions=10, replication_factor=-1, until_ms=-1)
+
+        def claim(_):
+            owner = messages.call(node.connection, "InspectBucket", 0)["owner"]
+            many_topics.call(node.connection, "ClaimBucket", 0, replaces=owner)
+
+        await_catalog(node, TIERED[-1])
+        node.call("InspectBucket")
+        node.call("InspectRestore", topics=TIERED)
+        node.call("ListArchivedTopics", until_ms=-1)
+        node.call("AcceptBucketLoss", topic=TIERED[0])
+        node.call("PurgeBucket", topic=TIERED[0])
+        node.measure("AttachTopic", attach)
+        claim_ms = node.meter.longest_ms(node.broker, claim)
+    check(claim_ms, KNOWN_CLAIM_MS)
+
+
+def await_catalog(node, topic):
+    request = {"topics": [topic], "until_ms": -1}
+    until(lambda: messages.call(node.connection, "ListArchivedTopics", 0, **request)["topics"],
+          f"a catalog with {topic}", interval_s=0.3)
+
+
 def test_uploads_and_checkpoints_make_no_long_turn(args, directory):
-    """The catalog and a checkpoint read all topics in one turn, so this has only 200 of them."""
-    with tiered(args, directory, 200, 500) as node:
+    with tiered(args, directory, 2000) as node:
+
+        def take_checkpoint(_):
+            """Waits for a whole round with a new cut."""
+            assert kafka.produce(node.connection, TIERED[0], record_batch())[0] == 0
+            began = time.monotonic()
+            until(lambda: time.monotonic() - began > node.metric("tier_checkpoint_age_seconds"),
+                  "a checkpoint", limit_s=120, interval_s=0.3)
 
         def upload(_):
             batch = record_batch([bytes(1000)] * 100)
@@ -240,12 +284,13 @@ def test_uploads_and_checkpoints_make_no_long_turn(args, directory):
             until(lambda: node.metric("tier_uploaded_bytes_total") >= wanted, "an upload")
 
         def publish(attempt):
-            kafka.create_topic(node.connection, f"new-{attempt}")
-            time.sleep(0.3)
+            create_tiered(node, [f"new-{attempt}"])
+            await_catalog(node, f"new-{attempt}")
 
+        await_catalog(node, TIERED[-1])
+        node.measure("checkpoints", take_checkpoint)
         node.measure("catalog", publish)
         node.measure("uploads", upload)
-        node.watch("checkpoints", 1)
 
 
 def test_queues_make_no_long_turn(args):
