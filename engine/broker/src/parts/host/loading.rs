@@ -4,6 +4,7 @@
 //! resumes in the same epoch, and its log may end with its own uncommitted writes, which the state must
 //! include. Failed reads are retried, and the coordinator learns of records that are lost for good.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use highwater_base::disk::DiskError;
@@ -25,6 +26,25 @@ const RETRY_MS: u64 = 100;
 /// A slice ends with the batch that reaches so many bytes, of all partitions together.
 const SLICE_BYTES: usize = 16 << 10;
 
+/// The batches of one read. They are copied once, when the first slice leaves some of them.
+#[derive(Debug)]
+struct Read<'a> {
+    bytes: Cow<'a, [u8]>,
+    /// The position in `bytes`, and the offset, at which the load continues.
+    at: usize,
+    from: Offset,
+}
+
+impl Read<'_> {
+    fn new(from: Offset, bytes: &[u8]) -> Read<'_> {
+        Read {
+            bytes: Cow::Borrowed(bytes),
+            at: 0,
+            from,
+        }
+    }
+}
+
 /// The partitions that are being loaded.
 #[derive(Debug, Default)]
 pub(super) struct Loads {
@@ -36,8 +56,8 @@ pub(super) struct Loads {
     /// Those whose read error has been logged.
     failed: BTreeSet<u32>,
     pub retry_at_ns: Option<u64>,
-    /// The rest of each read that did not fit a slice. Its load waits as if the read were still in flight.
-    postponed: BTreeMap<u32, (Offset, Vec<u8>)>,
+    /// Each read that did not fit a slice. Its load waits as if the read were still in flight.
+    postponed: BTreeMap<u32, Read<'static>>,
     /// What has been loaded since the last [`Mail::LoadSlice`].
     slice_bytes: usize,
     /// A [`Mail::LoadSlice`] is under way.
@@ -51,6 +71,13 @@ impl Loads {
         self.stalled.remove(&partition);
         self.failed.remove(&partition);
         self.postponed.remove(&partition);
+    }
+
+    /// Whether a load waits for the read from this offset. A read may belong to an earlier leadership.
+    fn awaits(&self, partition: u32, from: Offset) -> bool {
+        self.reading.get(&partition) == Some(&from)
+            && !self.stalled.contains(&partition)
+            && !self.postponed.contains_key(&partition)
     }
 
     fn stall(&mut self, now: Now, partition: u32) {
@@ -140,7 +167,9 @@ impl<C: Coordinator> Host<C> {
             }
             cx.core.reads.remove(key);
             match lookup {
-                Lookup::Ready(slice) => self.load_batches(cx, partition, slice.bytes()),
+                Lookup::Ready(slice) => {
+                    self.load_batches(cx, partition, Read::new(from, slice.bytes()))
+                }
                 Lookup::Busy | Lookup::Pending => return self.loads.stall(cx.now, partition),
                 Lookup::Empty if self.skip_lost(cx, partition, from) => {}
                 Lookup::Empty => self.finish_load(cx, partition),
@@ -155,16 +184,12 @@ impl<C: Coordinator> Host<C> {
         (partition, from): (u32, Offset),
         bytes: Result<&[u8], DiskError>,
     ) {
-        // The read may belong to an earlier leadership.
-        if self.loads.reading.get(&partition) != Some(&from)
-            || self.loads.stalled.contains(&partition)
-            || self.loads.postponed.contains_key(&partition)
-        {
+        if !self.loads.awaits(partition, from) {
             return;
         }
         match bytes {
             Ok(bytes) => {
-                self.load_batches(cx, partition, bytes);
+                self.load_batches(cx, partition, Read::new(from, bytes));
                 self.load(cx, partition);
             }
             Err(error) => {
@@ -182,8 +207,12 @@ impl<C: Coordinator> Host<C> {
     pub(super) fn load_slice(&mut self, cx: &mut HostContext<'_>) {
         self.loads.is_scheduled = false;
         self.loads.slice_bytes = 0;
-        if let Some((partition, (from, bytes))) = self.loads.postponed.pop_first() {
-            self.read_done(cx, (partition, from), Ok(&bytes));
+        if let Some((partition, read)) = self.loads.postponed.pop_first()
+            && self.loads.awaits(partition, read.from)
+        {
+            self.load_batches(cx, partition, read);
+            self.load(cx, partition);
+            self.start_loads(cx);
         }
         self.schedule_slice(cx);
     }
@@ -196,7 +225,8 @@ impl<C: Coordinator> Host<C> {
     }
 
     /// Passes on whole batches, except those before the next offset, until the slice is full.
-    fn load_batches(&mut self, cx: &mut HostContext<'_>, partition: u32, mut bytes: &[u8]) {
+    fn load_batches(&mut self, cx: &mut HostContext<'_>, partition: u32, read: Read<'_>) {
+        let mut bytes = &read.bytes[read.at..];
         let before = self.loads.reading[&partition];
         let mut next = before;
         while let Ok(header) = BatchHeader::parse(bytes)
@@ -210,9 +240,12 @@ impl<C: Coordinator> Host<C> {
 
             if self.loads.slice_bytes >= SLICE_BYTES {
                 self.loads.reading.insert(partition, next);
-                self.loads
-                    .postponed
-                    .insert(partition, (next, unloaded.to_vec()));
+                let rest = Read {
+                    at: read.bytes.len() - unloaded.len(),
+                    bytes: Cow::Owned(read.bytes.into_owned()),
+                    from: next,
+                };
+                self.loads.postponed.insert(partition, rest);
                 return self.schedule_slice(cx);
             }
             self.loads.slice_bytes += batch.len();
