@@ -16,8 +16,8 @@ use highwater_base::coordinator::WriteId;
 use highwater_base::transaction::{Claim, Marker};
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{
-    Coordinator as GroupCoordinator, DescribedGroup, GroupAnswer, GroupConfig, GroupKind,
-    GroupLimits, GroupRequest, OFFSETS_TOPIC, Output, ShareCommand, offsets_partition,
+    Coordinator as GroupCoordinator, GroupAnswer, GroupConfig, GroupKind, GroupLimits,
+    GroupRequest, OFFSETS_TOPIC, Output, ShareCommand, offsets_partition,
 };
 use highwater_meta::config::NodeConfig;
 use highwater_meta::internal_topics::InternalTopic;
@@ -70,7 +70,17 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn rejection(request: &GroupRequest, error: ErrorCode) -> GroupAnswer {
-        refusal(request, error)
+        // Without a coordinator this node has no groups to list. It cannot tell whether a named one exists.
+        if matches!(request, GroupRequest::List { .. })
+            && error != ErrorCode::GroupAuthorizationFailed
+        {
+            return GroupAnswer::List {
+                error: ErrorCode::None,
+                groups: Vec::new(),
+                next: None,
+            };
+        }
+        GroupAnswer::refusal(request, error)
     }
 
     fn partition_to_confirm(&self, request: &GroupRequest) -> Option<u32> {
@@ -231,38 +241,5 @@ fn log_loss(coordinator: &GroupCoordinator, partition: u32) {
              than a group's last commit are withheld; `highwater group accept-loss` shows \
              them and resumes the groups from them"
         );
-    }
-}
-
-/// The answer to a request whose group has no coordinator: the reason, or that there is no such
-/// group to those who only look.
-fn refusal(request: &GroupRequest, error: ErrorCode) -> GroupAnswer {
-    match request {
-        _ if error == ErrorCode::GroupAuthorizationFailed => GroupAnswer::refusal(request, error),
-        GroupRequest::List { .. } => GroupAnswer::List {
-            error: ErrorCode::None,
-            groups: Vec::new(),
-            next: None,
-        },
-        GroupRequest::Describe { group } => GroupAnswer::Describe(DescribedGroup {
-            error: ErrorCode::None,
-            group: group.clone(),
-            state: "Dead",
-            protocol_type: String::new(),
-            protocol: String::new(),
-            members: Vec::new(),
-        }),
-        GroupRequest::Join(_)
-        | GroupRequest::Sync(_)
-        | GroupRequest::Heartbeat(_)
-        | GroupRequest::Leave { .. }
-        | GroupRequest::Share(..)
-        | GroupRequest::Commit(_)
-        | GroupRequest::CommitInTransaction(..)
-        | GroupRequest::ConsumerHeartbeat(_)
-        | GroupRequest::DescribeConsumers { .. }
-        | GroupRequest::FetchOffsets { .. }
-        | GroupRequest::DeleteOffsets { .. }
-        | GroupRequest::Delete { .. } => GroupAnswer::refusal(request, error),
     }
 }

@@ -24,6 +24,8 @@ use highwater_wire::{ApiKey, Array};
 use highwater_consensus::Notice;
 use highwater_replication::Effect;
 
+use super::{Coordinator, GroupCoordinator, ask};
+use crate::parts::host::requests::Ask;
 use crate::testing::TestNode;
 
 pub(crate) const OFFSETS_PARTITIONS: u32 = 4;
@@ -444,7 +446,7 @@ fn offsets_of_a_deleted_topic_are_gone_on_every_core() {
 }
 
 #[test]
-fn without_the_topic_of_offsets_there_is_no_coordinator_and_no_group() {
+fn without_the_topic_of_offsets_there_is_no_coordinator() {
     let mut node = TestNode::new(2, &[("orders", 1)]);
     let client = node.connect(0);
     let missing = ErrorCode::CoordinatorNotAvailable.code();
@@ -461,7 +463,7 @@ fn without_the_topic_of_offsets_there_is_no_coordinator_and_no_group() {
     let answers = node.answers(0, client, ApiKey::ListGroups, 0);
     let response = ListGroupsResponse::parse(0, &answers[0]).expect("decodes");
     assert_eq!((response.error_code, response.groups.len()), (0, 0));
-    for (version, code) in [(5, 0), (6, ErrorCode::GroupIdNotFound.code())] {
+    for version in [5, 6] {
         let mut body = Vec::new();
         let request = DescribeGroupsRequest {
             groups: Array::from(&["a", "a"]),
@@ -474,10 +476,7 @@ fn without_the_topic_of_offsets_there_is_no_coordinator_and_no_group() {
         let response = DescribeGroupsResponse::parse(version, &answers[0]).expect("decodes");
         let groups: Vec<_> = response.groups.iter().collect();
         assert_eq!(groups.len(), 1, "one row however often it is named");
-        assert_eq!(
-            (groups[0].error_code, groups[0].group_state),
-            (code, "Dead")
-        );
+        assert_eq!((groups[0].error_code, groups[0].group_state), (missing, ""));
     }
 }
 
@@ -549,4 +548,26 @@ fn a_group_is_found_at_the_node() {
         .collect();
     let at = |key| (key, 0, 1, "localhost", 9092);
     assert_eq!(found, [at(keys[0]), at(keys[1])]);
+}
+
+#[test]
+fn only_its_coordinator_describes_a_group_as_dead() {
+    let (mut node, client) = node();
+    let mut body = Vec::new();
+    let request = DescribeGroupsRequest {
+        groups: Array::from(&["a"]),
+        ..Default::default()
+    };
+    request.encode(5, &mut body).expect("encodes");
+    node.request(0, client, ApiKey::DescribeGroups, 5, &body);
+    node.settle();
+    let answers = node.answers(0, client, ApiKey::DescribeGroups, 5);
+    let response = DescribeGroupsResponse::parse(5, &answers[0]).expect("decodes");
+    let group = response.groups.iter().next().expect("a row");
+    assert_eq!((group.error_code, group.group_state), (0, "Dead"));
+
+    let request = ask::Describe("a".into()).request();
+    let elsewhere = GroupCoordinator::rejection(&request, ErrorCode::NotCoordinator);
+    let group = ask::Describe::response(elsewhere);
+    assert_eq!((group.error, group.state), (ErrorCode::NotCoordinator, ""));
 }
