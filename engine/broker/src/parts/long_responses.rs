@@ -200,11 +200,12 @@ impl Resumption {
     }
 }
 
-/// Charges the connection of a long response, and holds back its later requests.
+/// Charges the connection of a long response, and holds back its later requests that read topics.
+/// Joins, syncs, heartbeats and leaves pass, so the response may show their effects.
 fn hold(core: &mut Core, request: &Request, bytes: usize) {
     if let Some(connection) = core.connections.get_mut(request.connection) {
         connection.hold_bytes(request.sequence, bytes);
-        // The response must not show a change that the client has requested after it.
+        // The response must not show a later commit or administrative change of the same client.
         connection.hold_back(request.sequence, State::Topics);
     }
 }
