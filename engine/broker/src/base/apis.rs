@@ -73,7 +73,7 @@ macro_rules! with_apis {
             reads [Topics] changes [Topics] needs [Alter Cluster]
         }
         DeleteGroups: delete_groups::handle {
-            reads [Topics, Groups] changes [Groups] needs [Delete Group]
+            reads [Topics, Groups] changes [Topics] needs [Delete Group]
         }
         DeleteRecords: delete_records::handle {
             reads [Topics, Records] changes [Records] needs [Delete Topic]

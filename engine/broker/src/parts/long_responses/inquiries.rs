@@ -32,7 +32,7 @@ pub type Part<I> = (<I as Inquiry>::Key, Option<Route>, <I as Inquiry>::Ask);
 /// The coordinator's response to a [`Part`].
 pub type Response<I> = <<I as Inquiry>::Ask as Ask>::Response;
 
-/// A request of one API that only reads, and the layout of its response.
+/// A request of one API whose parts are independent, and the layout of its response.
 pub trait Inquiry: Sized + Send + 'static {
     type Ask: Ask<Coordinator: Listed, Response: Send>;
     /// What is kept of a part until its response arrives.

@@ -6,6 +6,7 @@ use highwater_port::{ConnectionId, FrameVerdict};
 use highwater_wire::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
 };
+use highwater_wire::delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse};
 use highwater_wire::describe_groups::{DescribeGroupsRequest, DescribeGroupsResponse};
 use highwater_wire::join_group::JoinGroupResponse;
 use highwater_wire::list_groups::ListGroupsResponse;
@@ -157,4 +158,33 @@ fn every_member_of_a_large_group_gets_its_join_response() {
         let response = JoinGroupResponse::parse(JOIN, &responses[0]).unwrap();
         assert_eq!((response.error_code, response.generation_id), (0, 1));
     }
+}
+
+#[test]
+fn many_groups_are_deleted_once_and_before_a_later_commit() {
+    let ((mut node, client), names) = (node_with_groups(), names());
+    let twice = Vec::from_iter(names.iter().chain(&names).map(String::as_str));
+    let mut body = Vec::new();
+    let request = DeleteGroupsRequest {
+        groups_names: Array::from(&twice),
+        ..Default::default()
+    };
+    request.encode(2, &mut body).unwrap();
+    node.request(0, client, ApiKey::DeleteGroups, 2, &body);
+
+    let verdict = node.request(0, client, ApiKey::OffsetCommit, 2, &[]);
+    assert!(matches!(verdict, FrameVerdict::Defer), "{verdict:?}");
+    node.settle();
+
+    let response = node.answers(0, client, ApiKey::DeleteGroups, 2).remove(0);
+    let results = DeleteGroupsResponse::parse(2, &response).unwrap().results;
+    assert!(results.iter().map(|it| it.group_id).eq(&names));
+    assert!(results.iter().all(|it| it.error_code == 0));
+    let listing = call(&mut node, ApiKey::ListGroups, 0, &[]);
+    assert!(
+        ListGroupsResponse::parse(0, &listing)
+            .unwrap()
+            .groups
+            .is_empty()
+    );
 }
