@@ -175,11 +175,14 @@ impl Partition {
                         Transactional::Offsets(producer, vec![(key(), stored)]),
                     ),
                     Ok(stored) => {
-                        self.pending_offsets.supersede(&key());
-                        self.change_offset((&group.into(), &topic.into(), partition), |slot| {
+                        let is_tombstone = stored.is_none();
+                        self.pending_offsets.supersede(key);
+                        self.change_offset((group, topic, partition), |slot| {
                             *slot = Slot::loaded(stored)
                         });
-                        self.take_if_gone(group);
+                        if is_tombstone {
+                            self.take_if_gone(group);
+                        }
                         self.note_last(key);
                     }
                     Err(error) => {

@@ -109,11 +109,15 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 /// The key of a committed offset.
 pub(crate) fn offset_key(group: &str, topic: &str, partition: i32) -> Vec<u8> {
     let mut out = Vec::with_capacity(10 + group.len() + topic.len());
-    OFFSET_KEY_VERSION.put(&mut out);
-    put_string(&mut out, group);
-    put_string(&mut out, topic);
-    partition.put(&mut out);
+    put_offset_key(&mut out, group, topic, partition);
     out
+}
+
+pub(crate) fn put_offset_key(out: &mut Vec<u8>, group: &str, topic: &str, partition: i32) {
+    OFFSET_KEY_VERSION.put(out);
+    put_string(out, group);
+    put_string(out, topic);
+    partition.put(out);
 }
 
 /// The key of a group.
@@ -127,22 +131,26 @@ pub(crate) fn group_key(group: &str) -> Vec<u8> {
 impl StoredOffset {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(24 + self.metadata.len());
+        self.put(&mut out);
+        out
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let expires = self.expire_timestamp >= 0;
         if expires {
-            OFFSET_VALUE_WITH_EXPIRY_VERSION.put(&mut out);
+            OFFSET_VALUE_WITH_EXPIRY_VERSION.put(out);
         } else {
-            OFFSET_VALUE_VERSION.put(&mut out);
+            OFFSET_VALUE_VERSION.put(out);
         }
-        self.offset.put(&mut out);
+        self.offset.put(out);
         if !expires {
-            self.leader_epoch.put(&mut out);
+            self.leader_epoch.put(out);
         }
-        put_string(&mut out, &self.metadata);
-        self.commit_timestamp.put(&mut out);
+        put_string(out, &self.metadata);
+        self.commit_timestamp.put(out);
         if expires {
-            self.expire_timestamp.put(&mut out);
+            self.expire_timestamp.put(out);
         }
-        out
     }
 
     /// Reads a value.

@@ -375,6 +375,10 @@ fn commit_records(
     metadata_bytes_max: usize,
 ) -> (Records, Vec<PartitionResults>) {
     let mut records = Records::at(now.wall_ms);
+    records.reserve(request.offsets.iter().map(|(_, it)| it.len()).sum());
+    // Most offsets of a commit have the same metadata, usually none, and share one copy.
+    let mut metadata = Arc::<str>::from("");
+
     let mut results = Vec::with_capacity(request.offsets.len());
     for (topic, offsets) in &request.offsets {
         let mut partitions = Vec::with_capacity(offsets.len());
@@ -385,10 +389,13 @@ fn commit_records(
                 continue;
             }
             partitions.push((committed.partition, ErrorCode::None));
+            if !metadata.bytes().eq(committed.metadata.bytes()) {
+                metadata = Arc::from(committed.metadata.as_str());
+            }
             let stored = StoredOffset {
                 offset: committed.offset,
                 leader_epoch: committed.leader_epoch,
-                metadata: Arc::from(committed.metadata.as_str()),
+                metadata: Arc::clone(&metadata),
                 commit_timestamp: now.wall_ms,
                 expire_timestamp: -1,
             };
@@ -466,7 +473,9 @@ fn fetched(partition: i32, stored: Option<&StoredOffset>) -> FetchedOffset {
             partition,
             offset: stored.map_or(-1, |s| s.offset),
             leader_epoch: stored.map_or(-1, |s| s.leader_epoch),
-            metadata: stored.map_or_else(String::new, |s| s.metadata.to_string()),
+            metadata: stored
+                .filter(|it| !it.metadata.is_empty())
+                .map_or_else(String::new, |it| String::from(&*it.metadata)),
         },
     }
 }

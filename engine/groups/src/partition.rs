@@ -10,11 +10,12 @@ use highwater_base::Timestamp;
 use highwater_base::account::Account;
 use highwater_base::coordinator::{Phase, Writes};
 use highwater_base::transaction::{MARKER_BYTES, Marker, ProducerEpoch};
+use highwater_wire::compression::Codec;
 use highwater_wire::records::RecordBatchBuilder;
 
 use crate::damage::Damage;
 use crate::group::Group;
-use crate::log_records::{StoredOffset, group_key, offset_key};
+use crate::log_records::{StoredOffset, group_key, put_offset_key};
 use crate::memory::{GroupCharges, offset_bytes, record_bytes};
 use crate::port::{Outbox, Output, WriteId};
 use crate::slot::Slot;
@@ -43,6 +44,23 @@ impl RecordKey {
             | RecordKey::Offset { group, .. } => group,
         }
     }
+
+    /// Whether both are offsets that share the names of their group and topic, as those of a commit do.
+    fn is_in_run_with(&self, other: &RecordKey) -> bool {
+        let (RecordKey::Offset { topic, .. }, RecordKey::Offset { topic: next, .. }) =
+            (self, other)
+        else {
+            return false;
+        };
+        Arc::ptr_eq(topic, next) && Arc::ptr_eq(self.group(), other.group())
+    }
+
+    fn partition(&self) -> i32 {
+        let RecordKey::Offset { partition, .. } = self else {
+            unreachable!("a run of offsets has no other key")
+        };
+        *partition
+    }
 }
 
 #[derive(Debug)]
@@ -51,12 +69,25 @@ enum Value {
     Offset(Option<StoredOffset>),
 }
 
+impl Value {
+    fn into_offset(self) -> Option<StoredOffset> {
+        let Value::Offset(offset) = self else {
+            unreachable!("records pair keys and values of one kind")
+        };
+        offset
+    }
+}
+
 /// Records on their way into one batch, with what they change.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     batch: RecordBatchBuilder,
     timestamp: Timestamp,
-    changes: Vec<(RecordKey, Value)>,
+    keys: Vec<RecordKey>,
+    /// One for each key.
+    values: Vec<Value>,
+    /// The encoded key and value of the last offset.
+    scratch: Vec<u8>,
     /// The id of the producer whose transaction the records belong to.
     producer: Option<i64>,
 }
@@ -85,6 +116,17 @@ impl Records {
         self.batch.bytes()
     }
 
+    /// Makes room for so many more changes.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.keys.reserve(count);
+        self.values.reserve(count);
+    }
+
+    fn change(&mut self, key: RecordKey, value: Value) {
+        self.keys.push(key);
+        self.values.push(value);
+    }
+
     /// A record as it is, for a snapshot: it changes nothing.
     pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.batch.append(self.timestamp, Some(key), value, &[]);
@@ -95,16 +137,16 @@ impl Records {
         self.put(&group_key(group), value.as_deref());
         let key = RecordKey::Group(Arc::clone(group));
         let value = value.map(Arc::from);
-        self.changes.push((key, Value::Group(value)));
+        self.change(key, Value::Group(value));
     }
 
     /// A record of a group of KIP-848; `None` removes it.
     pub(crate) fn consumer(&mut self, group: &Arc<str>, key: &[u8], value: Option<&[u8]>) {
         self.put(key, value);
-        self.changes.push((
+        self.change(
             RecordKey::Consumer(Arc::clone(group), Arc::from(key)),
             Value::Group(value.map(Arc::from)),
-        ));
+        );
     }
 
     /// The offsets count only if this producer's transaction commits.
@@ -122,14 +164,22 @@ impl Records {
         partition: i32,
         value: Option<StoredOffset>,
     ) {
-        let encoded = value.as_ref().map(StoredOffset::encode);
-        self.put(&offset_key(group, topic, partition), encoded.as_deref());
+        self.scratch.clear();
+        put_offset_key(&mut self.scratch, group, topic, partition);
+        let key_bytes = self.scratch.len();
+        if let Some(value) = &value {
+            value.put(&mut self.scratch);
+        }
+        let (key, encoded) = self.scratch.split_at(key_bytes);
+        let encoded = value.is_some().then_some(encoded);
+        self.batch.append(self.timestamp, Some(key), encoded, &[]);
+
         let key = RecordKey::Offset {
             group: Arc::clone(group),
             topic: Arc::clone(topic),
             partition,
         };
-        self.changes.push((key, Value::Offset(value)));
+        self.change(key, Value::Offset(value));
     }
 }
 
@@ -225,38 +275,57 @@ impl Partition {
         Some(group)
     }
 
-    /// Changes the slot of an offset, which exists only while it is not vacant.
+    /// Changes the slot of one offset.
     pub(crate) fn change_offset(
         &mut self,
-        (group, topic, partition): (&Arc<str>, &Arc<str>, i32),
+        (group, topic, partition): (&str, &str, i32),
         change: impl FnOnce(&mut Slot<StoredOffset>),
     ) {
-        let known = self.group_or_new(group);
-        let id = Arc::clone(&known.id);
-        let is_new = !known.offsets.contains_key(topic);
-        let topic = if is_new {
-            self.note_topic(topic, &id)
-        } else {
-            Arc::clone(topic)
+        self.change_offsets(group, topic, [(partition, change)]);
+    }
+
+    /// Changes the slots of some partitions of one topic. A slot exists only while it is not vacant.
+    fn change_offsets(
+        &mut self,
+        group: &str,
+        topic: &str,
+        changes: impl IntoIterator<Item = (i32, impl FnOnce(&mut Slot<StoredOffset>))>,
+    ) {
+        let known = match self.groups.get_mut(group) {
+            Some(known) => known,
+            None => {
+                let new = Box::new(Group::new(group.into()));
+                self.groups.entry(Arc::clone(&new.id)).or_insert(new)
+            }
         };
-        let known = self.groups.get_mut(&id).expect("it was just made");
-        let offsets = &mut known.offsets;
-        let slots = offsets.entry(Arc::clone(&topic)).or_default();
-        let slot = slots.entry(partition).or_default();
-        let before = offset_bytes(slot);
-        change(slot);
-        let after = offset_bytes(slot);
-        self.heap_bytes = self.heap_bytes + after - before;
-        known.slot_bytes = known.slot_bytes + after - before;
-        if slot.is_vacant() {
-            slots.remove(&partition);
+        let (slots, is_new) = match known.offsets.get_mut(topic) {
+            Some(slots) => (slots, false),
+            None => {
+                let readers = self.topics.entry(topic.into());
+                let shared_name = Arc::clone(readers.key());
+                readers.or_default().insert(Arc::clone(&known.id));
+                (known.offsets.entry(shared_name).or_default(), true)
+            }
+        };
+
+        for (partition, change) in changes {
+            let slot = slots.entry(partition).or_default();
+            let before = offset_bytes(slot);
+            change(slot);
+            let after = offset_bytes(slot);
+            self.heap_bytes = self.heap_bytes + after - before;
+            known.slot_bytes = known.slot_bytes + after - before;
+            if slot.is_vacant() {
+                slots.remove(&partition);
+            }
         }
+
         if slots.is_empty() {
-            offsets.remove(&topic);
-            self.forget_topic(&topic, &id);
+            known.offsets.remove(topic);
+            self.forget_topic(topic, group);
         }
         if is_new {
-            self.count_group(&id);
+            self.count_group(group);
         }
     }
 
@@ -280,20 +349,6 @@ impl Partition {
         self.heap_bytes = self.heap_bytes + after - before;
     }
 
-    /// The shared name of a topic, and the note that this group has offsets of it.
-    fn note_topic(&mut self, topic: &Arc<str>, group: &Arc<str>) -> Arc<str> {
-        if let Some((name, _)) = self.topics.get_key_value(topic) {
-            let name = Arc::clone(name);
-            if let Some(groups) = self.topics.get_mut(&name) {
-                groups.insert(Arc::clone(group));
-            }
-            return name;
-        }
-        let groups = BTreeSet::from([Arc::clone(group)]);
-        self.topics.insert(Arc::clone(topic), groups);
-        Arc::clone(topic)
-    }
-
     /// The groups that have offsets of a topic.
     pub(crate) fn groups_with_topic(&self, topic: &str) -> Vec<Arc<str>> {
         let groups = self.topics.get(topic).into_iter().flatten();
@@ -308,21 +363,27 @@ impl Partition {
     /// Sends records on their way.
     pub(crate) fn append(&mut self, records: Records, gate: Gate, out: &mut Outbox) -> WriteId {
         let id = self.writes.next_id();
-        let mut keys = Vec::with_capacity(records.changes.len());
-        let mut pending = Vec::new();
-        for (key, value) in records.changes {
-            if let (Some(_), Value::Offset(Some(offset))) = (records.producer, &value) {
-                self.pending_offsets.begin_write(&key);
-                pending.push((key, offset.clone()));
-            } else {
-                self.note_change(id, &key, value);
-                keys.push(key);
+        let (keys, transactional) = match records.producer {
+            Some(producer) => {
+                let offsets = records.values.into_iter().map(|value| {
+                    value
+                        .into_offset()
+                        .expect("a transaction deletes no offset")
+                });
+                for key in &records.keys {
+                    self.pending_offsets.begin_write(key);
+                }
+                let pending = records.keys.into_iter().zip(offsets).collect();
+                (Vec::new(), Some(Transactional::Offsets(producer, pending)))
             }
-        }
-        let transactional = records
-            .producer
-            .map(|id| Transactional::Offsets(id, pending));
-        let batch = records.batch.finish();
+            None => {
+                self.note_changes(id, &records.keys, records.values);
+                (records.keys, None)
+            }
+        };
+
+        let batch = records.batch.into_batch(Codec::None);
+        let batch = batch.expect("nothing is compressed");
         if !matches!(gate, Gate::Snapshot) {
             self.appended_bytes += batch.len() as u64;
         }
@@ -360,23 +421,29 @@ impl Partition {
         self.writes.pending.push_back((*id, waiting));
     }
 
-    fn note_change(&mut self, id: WriteId, key: &RecordKey, value: Value) {
+    fn note_changes(&mut self, id: WriteId, keys: &[RecordKey], values: Vec<Value>) {
+        let mut values = values.into_iter();
+        for run in keys.chunk_by(RecordKey::is_in_run_with) {
+            let pairs = run.iter().zip(&mut values);
+            if let RecordKey::Offset { group, topic, .. } = &run[0] {
+                let changes = pairs.map(|(key, value)| {
+                    let append = move |slot: &mut Slot<_>| slot.append(id, value.into_offset());
+                    (key.partition(), append)
+                });
+                self.change_offsets(group, topic, changes);
+            } else {
+                pairs.for_each(|(key, value)| self.note_record(id, key, value));
+            }
+        }
+    }
+
+    fn note_record(&mut self, id: WriteId, key: &RecordKey, value: Value) {
         match (key, value) {
             (RecordKey::Consumer(group, key), Value::Group(value)) => {
                 self.change_consumer_record(group, key, |slot| slot.append(id, value));
             }
             (RecordKey::Group(group), Value::Group(value)) => {
                 self.group_or_new(group).record.append(id, value);
-            }
-            (
-                RecordKey::Offset {
-                    group,
-                    topic,
-                    partition,
-                },
-                Value::Offset(value),
-            ) => {
-                self.change_offset((group, topic, *partition), |slot| slot.append(id, value));
             }
             _ => unreachable!("records pair keys and values of one kind"),
         }
@@ -386,10 +453,10 @@ impl Partition {
     pub(crate) fn settle(&mut self, write: WriteId) -> Vec<(WriteId, PendingWrite)> {
         let mut settled = Vec::new();
         while let Some((id, mut pending)) = self.writes.pop_committed(write) {
+            self.update_slots(&pending.keys, SlotUpdate::Settle(id));
             for key in &pending.keys {
-                self.update_slot(key, SlotUpdate::Settle(id));
                 self.note_last(|| key.clone());
-                self.pending_offsets.supersede(key);
+                self.pending_offsets.supersede(|| key.clone());
             }
             if let Some(transactional) = pending.transactional.take() {
                 self.pending_offsets.end_write(&transactional);
@@ -408,32 +475,31 @@ impl Partition {
                 .transactional
                 .iter()
                 .for_each(|it| self.pending_offsets.end_write(it));
-            for key in &pending.keys {
-                self.update_slot(key, SlotUpdate::GiveUp(write));
-            }
+            self.update_slots(&pending.keys, SlotUpdate::GiveUp(write));
         }
         given_up
     }
 
-    fn update_slot(&mut self, key: &RecordKey, update: SlotUpdate) {
-        let Some(group) = self.groups.get_mut(key.group()) else {
-            return;
-        };
-        match key {
-            RecordKey::Group(_) => update.apply(&mut group.record),
-            RecordKey::Consumer(group, key) => {
-                self.change_consumer_record(group, key, |slot| update.apply(slot))
+    fn update_slots(&mut self, keys: &[RecordKey], update: SlotUpdate) {
+        for run in keys.chunk_by(RecordKey::is_in_run_with) {
+            let Some(group) = self.groups.get_mut(run[0].group()) else {
+                continue;
+            };
+            match &run[0] {
+                RecordKey::Group(_) => update.apply(&mut group.record),
+                RecordKey::Consumer(group, key) => {
+                    self.change_consumer_record(group, key, |slot| update.apply(slot))
+                }
+                RecordKey::Offset { group, topic, .. } => {
+                    let apply = |slot: &mut Slot<_>| update.apply(slot);
+                    self.change_offsets(group, topic, run.iter().map(|it| (it.partition(), apply)));
+                }
             }
-            RecordKey::Offset {
-                group,
-                topic,
-                partition,
-            } => self.change_offset((group, topic, *partition), |slot| update.apply(slot)),
         }
     }
 
     /// A group has no offsets of a topic any more.
-    fn forget_topic(&mut self, topic: &str, group: &Arc<str>) {
+    fn forget_topic(&mut self, topic: &str, group: &str) {
         if let Some(groups) = self.topics.get_mut(topic) {
             groups.remove(group);
             if groups.is_empty() {

@@ -57,6 +57,10 @@ impl<T> Slot<T> {
 
     /// Notes a value that `write` appends.
     pub(crate) fn append(&mut self, write: WriteId, value: Option<T>) {
+        // Most keys have one write at a time, and a vector would begin with room for four.
+        if self.pending.is_empty() {
+            self.pending.reserve_exact(1);
+        }
         self.pending.push((write, value));
     }
 

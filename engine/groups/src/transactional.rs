@@ -137,8 +137,10 @@ impl PendingOffsets {
     }
 
     /// The key has a later record outside of any transaction.
-    pub fn supersede(&mut self, key: &RecordKey) {
-        self.by_key.remove(key);
+    pub fn supersede(&mut self, key: impl FnOnce() -> RecordKey) {
+        if !self.by_key.is_empty() {
+            self.by_key.remove(&key());
+        }
     }
 
     /// Returns the offset that becomes visible.
