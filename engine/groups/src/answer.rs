@@ -181,7 +181,7 @@ impl JoinAnswer {
 pub struct JoinedMember {
     pub member: String,
     pub instance: Option<String>,
-    pub metadata: Vec<u8>,
+    pub metadata: Arc<[u8]>,
 }
 
 /// SyncGroup: the member's share.

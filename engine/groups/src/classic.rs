@@ -17,6 +17,7 @@ use crate::log_records::StoredGroup;
 use crate::member::Member;
 use crate::port::Ticket;
 use crate::request::{JoinRequest, Protocol};
+use crate::sync::{Assignments, take_share};
 
 /// Kafka's states. A group that is `Dead` is one that does not exist here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -280,11 +281,14 @@ impl Classic {
         self.members.insert(id.to_owned(), member);
     }
 
-    /// Gives every member its share; who is not named gets nothing.
-    pub(crate) fn assign(&mut self, mut assignments: BTreeMap<String, Vec<u8>>) {
+    /// Gives every member its share, or nothing if it is not named. The shares are sorted by member id.
+    pub(crate) fn assign(&mut self, assignments: Assignments) {
+        let mut assignments = assignments.into_iter().peekable();
         for (id, member) in &mut self.members {
             self.bytes -= member.assignment.len();
-            member.assignment = assignments.remove(id).unwrap_or_default();
+            member.assignment = take_share(&mut assignments, id)
+                .map(|(_, share)| share)
+                .unwrap_or_default();
             self.bytes += member.assignment.len();
         }
     }
@@ -315,6 +319,11 @@ impl Classic {
     pub(crate) fn select_protocol(&self) -> Option<String> {
         let everyone = self.members.len();
         let is_common = |name: &str| self.supported.get(name) == Some(&everyone);
+        if self.supported.len() == 1 {
+            // Nothing to vote on, so the members need not be visited.
+            return self.supported.keys().find(|it| is_common(it)).cloned();
+        }
+
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
             let vote = member.protocols.iter().find(|p| is_common(&p.name));
@@ -353,7 +362,10 @@ impl Classic {
         let joined = members.map(|(id, member)| JoinedMember {
             member: id.clone(),
             instance: member.instance.clone(),
-            metadata: member.metadata(protocol).to_vec(),
+            metadata: member
+                .shared_metadata(protocol)
+                .cloned()
+                .unwrap_or_default(),
         });
         joined.collect()
     }
@@ -378,24 +390,23 @@ impl Classic {
 
     /// Its record, with the assignments its members have.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        self.encode_with(|id| self.members.get(id).map_or(&[], |m| &m.assignment))
+        self.encode_with(self.members.values().map(|it| &it.assignment[..]))
     }
 
-    /// Its record, with other assignments.
-    pub(crate) fn encode_with<'a>(&self, assignment: impl Fn(&str) -> &'a [u8]) -> Vec<u8> {
+    /// Its record, with other assignments: one for each member, in their order.
+    pub(crate) fn encode_with<'a>(&self, assignments: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
         let protocol = self.protocol.as_deref().unwrap_or_default();
-        let members = self.members.iter();
+        let members = self.members.iter().zip(assignments);
+        let members = members.map(|((id, member), share)| member.stored(id, protocol, share));
         let stored = StoredGroup {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             generation: self.generation,
             protocol: self.protocol.clone(),
             leader: self.leader.clone(),
             state_timestamp: self.state_timestamp,
-            members: members
-                .map(|(id, member)| member.stored(id, protocol, assignment(id)))
-                .collect(),
+            members: Vec::new(),
         };
-        stored.encode()
+        stored.encode_with(&Vec::from_iter(members))
     }
 
     /// Takes over the members of a record. The group is new.

@@ -33,7 +33,7 @@ pub(crate) struct Group {
     pub membership: Membership,
     pub offsets: Offsets,
     /// The record of the classic protocol, and those of KIP-848 by their encoded keys.
-    pub record: Slot<Arc<[u8]>>,
+    pub record: Slot<Arc<Vec<u8>>>,
     pub consumer_records: BTreeMap<Arc<[u8]>, Slot<Arc<[u8]>>>,
     /// What the coordinator's timers hold for this group.
     pub armed_ns: Option<u64>,
@@ -154,7 +154,7 @@ impl Group {
 
     /// Takes over the state in a record of the log; offsets stay. `None` is a tombstone.
     pub(crate) fn restore(&mut self, stored: Option<StoredGroup>, value: Option<&[u8]>) {
-        self.record = Slot::loaded(value.map(Arc::from));
+        self.record = Slot::loaded(value.map(|it| Arc::new(it.to_vec())));
         self.become_classic(stored);
     }
 

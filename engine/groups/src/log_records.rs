@@ -10,6 +10,7 @@ use crate::consumer::records::{
     ASSIGNMENT_EPOCH, CURRENT, DELIVERY, GROUP_EPOCH, MEMBER, TARGET, TOPOLOGY,
 };
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use highwater_base::Timestamp;
@@ -69,18 +70,18 @@ pub struct StoredGroup {
     pub members: Vec<StoredMember>,
 }
 
-/// One member of it.
+/// One member of it. A writer borrows the texts and bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StoredMember {
-    pub member: String,
-    pub instance: Option<String>,
-    pub client_id: String,
-    pub client_host: String,
+pub struct StoredMember<Text = String, Bytes = Vec<u8>> {
+    pub member: Text,
+    pub instance: Option<Text>,
+    pub client_id: Text,
+    pub client_host: Text,
     /// -1 where the record is older than the field.
     pub rebalance_timeout_ms: i32,
     pub session_timeout_ms: i32,
-    pub subscription: Vec<u8>,
-    pub assignment: Vec<u8>,
+    pub subscription: Bytes,
+    pub assignment: Bytes,
 }
 
 // Every string written here was read from a frame, so it fits; member ids, which are made longer than
@@ -187,6 +188,14 @@ impl StoredOffset {
 
 impl StoredGroup {
     pub(crate) fn encode(&self) -> Vec<u8> {
+        self.encode_with(&self.members)
+    }
+
+    /// The value with these members in place of its own.
+    pub(crate) fn encode_with(
+        &self,
+        members: &[StoredMember<impl Deref<Target = str>, impl Deref<Target = [u8]>>],
+    ) -> Vec<u8> {
         let mut out = Vec::new();
         GROUP_VALUE_VERSION.put(&mut out);
         put_string(&mut out, &self.protocol_type);
@@ -194,8 +203,10 @@ impl StoredGroup {
         put_nullable_string(&mut out, self.protocol.as_deref());
         put_nullable_string(&mut out, self.leader.as_deref());
         self.state_timestamp.put(&mut out);
-        (self.members.len() as i32).put(&mut out);
-        for member in &self.members {
+        (members.len() as i32).put(&mut out);
+
+        out.reserve_exact(members.iter().map(StoredMember::encoded_bytes).sum());
+        for member in members {
             put_string(&mut out, &member.member);
             put_nullable_string(&mut out, member.instance.as_deref());
             put_string(&mut out, &member.client_id);
@@ -247,6 +258,16 @@ impl StoredGroup {
         }
         end(&mut reader, flexible)?;
         Ok(group)
+    }
+}
+
+impl<Text: Deref<Target = str>, Bytes: Deref<Target = [u8]>> StoredMember<Text, Bytes> {
+    fn encoded_bytes(&self) -> usize {
+        /// The lengths of six fields, and two timeouts.
+        const FIXED_BYTES: usize = 24;
+        let ids = self.member.len() + self.instance.as_deref().map_or(0, str::len);
+        let client = self.client_id.len() + self.client_host.len();
+        FIXED_BYTES + ids + client + self.subscription.len() + self.assignment.len()
     }
 }
 

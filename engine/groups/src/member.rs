@@ -1,5 +1,7 @@
 //! One member of a group: what it announced, what it waits for, and until when it is believed alive.
 
+use std::sync::Arc;
+
 use highwater_base::Now;
 
 use crate::answer::DescribedMember;
@@ -73,7 +75,7 @@ impl Member {
                 .unwrap_or(session_timeout_ms),
             protocols: vec![Protocol {
                 name: protocol.to_owned(),
-                metadata: stored.subscription,
+                metadata: stored.subscription.into(),
             }],
             assignment: stored.assignment,
             session_deadline_ns: NEVER_NS,
@@ -112,8 +114,12 @@ impl Member {
 
     /// Its subscription under a protocol.
     pub(crate) fn metadata(&self, protocol: &str) -> &[u8] {
+        self.shared_metadata(protocol).map_or(&[], |it| it)
+    }
+
+    pub(crate) fn shared_metadata(&self, protocol: &str) -> Option<&Arc<[u8]>> {
         let found = self.protocols.iter().find(|known| known.name == protocol);
-        found.map_or(&[], |known| &known.metadata)
+        found.map(|known| &known.metadata)
     }
 
     /// What it counts for in `group_bytes_max`.
@@ -126,17 +132,22 @@ impl Member {
     }
 
     /// Its part of the group's record.
-    pub(crate) fn stored(&self, id: &str, protocol: &str, assignment: &[u8]) -> StoredMember {
+    pub(crate) fn stored<'a>(
+        &'a self,
+        id: &'a str,
+        protocol: &str,
+        assignment: &'a [u8],
+    ) -> StoredMember<&'a str, &'a [u8]> {
         let stored_ms = |timeout: u64| i32::try_from(timeout).unwrap_or(i32::MAX);
         StoredMember {
-            member: id.to_owned(),
-            instance: self.instance.clone(),
-            client_id: self.client_id.clone(),
-            client_host: self.client_host.clone(),
+            member: id,
+            instance: self.instance.as_deref(),
+            client_id: &self.client_id,
+            client_host: &self.client_host,
             rebalance_timeout_ms: stored_ms(self.rebalance_timeout_ms),
             session_timeout_ms: stored_ms(self.session_timeout_ms),
-            subscription: self.metadata(protocol).to_vec(),
-            assignment: assignment.to_vec(),
+            subscription: self.metadata(protocol),
+            assignment,
         }
     }
 

@@ -245,9 +245,11 @@ impl Group {
     pub(crate) fn measure(&mut self) -> usize {
         free_if_empty(&mut self.offsets);
         free_if_empty(&mut self.consumer_records);
-        let texts = [self.id.len()]
-            .into_iter()
-            .chain(self.record.latest().map(|it| it.len()));
+        let texts = [self.id.len()].into_iter().chain(
+            self.record
+                .latest()
+                .map(|it| it.capacity() + size_of::<Vec<u8>>() + ALLOCATION_BYTES),
+        );
         // Its entries in the partition's tables and in the timers.
         let entries = 128 + 48 * self.offsets.len();
         size_of::<Group>()

@@ -23,6 +23,9 @@ use crate::snapshot::Snapshot;
 use crate::transactional::{PendingOffsets, Transactional};
 use crate::turn::Gate;
 
+/// What a batch of one record takes beside key and value, at most.
+const FRAMING_BYTES: usize = 128;
+
 /// A key of the log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RecordKey {
@@ -65,7 +68,9 @@ impl RecordKey {
 
 #[derive(Debug)]
 enum Value {
-    Group(Option<Arc<[u8]>>),
+    /// It may have megabytes, so it stays in the vector in which it was encoded.
+    Group(Option<Arc<Vec<u8>>>),
+    Consumer(Option<Arc<[u8]>>),
     Offset(Option<StoredOffset>),
 }
 
@@ -129,6 +134,11 @@ impl Records {
 
     /// A record as it is, for a snapshot: it changes nothing.
     pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
+        if self.is_empty() && self.producer.is_none() {
+            // The last byte of a large record would otherwise double the buffer, and copy it.
+            let bytes = FRAMING_BYTES + key.len() + value.map_or(0, <[u8]>::len);
+            self.batch = RecordBatchBuilder::reusing(Vec::with_capacity(bytes));
+        }
         self.batch.append(self.timestamp, Some(key), value, &[]);
     }
 
@@ -136,7 +146,7 @@ impl Records {
     pub(crate) fn group(&mut self, group: &Arc<str>, value: Option<Vec<u8>>) {
         self.put(&group_key(group), value.as_deref());
         let key = RecordKey::Group(Arc::clone(group));
-        let value = value.map(Arc::from);
+        let value = value.map(Arc::new);
         self.change(key, Value::Group(value));
     }
 
@@ -145,7 +155,7 @@ impl Records {
         self.put(key, value);
         self.change(
             RecordKey::Consumer(Arc::clone(group), Arc::from(key)),
-            Value::Group(value.map(Arc::from)),
+            Value::Consumer(value.map(Arc::from)),
         );
     }
 
@@ -439,7 +449,7 @@ impl Partition {
 
     fn note_record(&mut self, id: WriteId, key: &RecordKey, value: Value) {
         match (key, value) {
-            (RecordKey::Consumer(group, key), Value::Group(value)) => {
+            (RecordKey::Consumer(group, key), Value::Consumer(value)) => {
                 self.change_consumer_record(group, key, |slot| slot.append(id, value));
             }
             (RecordKey::Group(group), Value::Group(value)) => {

@@ -8,7 +8,7 @@ use highwater_base::{ErrorCode, Now};
 use crate::answer::{JoinAnswer, SyncAnswer};
 use crate::classic::{Classic, GroupState, JoinDeadline};
 use crate::log_records::{StoredGroup, StoredMember};
-use crate::member::Standing;
+use crate::member::{Member, Standing};
 use crate::slot::Slot;
 use crate::turn::{Gate, Turn};
 
@@ -136,18 +136,19 @@ impl Classic {
     fn answer_joins(&mut self, turn: &mut Turn<'_>) {
         self.protocol = self.select_protocol();
         self.transition(turn.now, GroupState::CompletingRebalance);
-        let ids: Vec<String> = self.members.keys().cloned().collect();
-        let mut answers = Vec::with_capacity(ids.len());
-        for id in ids {
-            if let Some(ticket) = self.take_join(&id) {
-                answers.push((ticket, self.join_answer(&id)));
-            }
-            if let Some(member) = self.members.get_mut(&id) {
-                member.standing = Standing::Established;
-            }
-            self.renew_session(turn.now, &id);
-            self.pending_syncs.insert(id);
+
+        let mut answers = Vec::with_capacity(self.joins_waiting);
+        for (id, member) in &self.members {
+            answers.extend(member.join.map(|ticket| (ticket, self.join_answer(id))));
         }
+        for member in self.members.values_mut() {
+            member.join = None;
+            member.standing = Standing::Established;
+            self.wake_ns = self.wake_ns.min(member.renew_session(turn.now));
+        }
+        self.joins_waiting = 0;
+        self.pending_syncs = self.members.keys().cloned().collect();
+
         let at_ns = turn.now.plus_ms(self.rebalance_timeout_ms());
         self.sync_deadline_ns = Some(at_ns);
         self.wake_by(at_ns);
@@ -165,7 +166,7 @@ impl Classic {
     /// under a new id. A coordinator that read the old id would fence the member that has got the
     /// new one, which ends the client. `None` if no record that can be read back holds a replaced
     /// id.
-    fn record_with_new_ids(&self, record: &Slot<Arc<[u8]>>) -> Option<Vec<u8>> {
+    fn record_with_new_ids(&self, record: &Slot<Arc<Vec<u8>>>) -> Option<Vec<u8>> {
         if self.instances.is_empty() {
             return None;
         }
@@ -198,35 +199,35 @@ impl Classic {
 
     /// Takes every member's assignment away; waiting SyncGroups are answered with `error`.
     pub(crate) fn fail_assignment(&mut self, turn: &mut Turn<'_>, error: ErrorCode) {
-        self.assign(std::collections::BTreeMap::new());
+        self.assign(Vec::new());
         self.answer_syncs(turn, error);
     }
 
     /// Answers everyone who waits for its share.
     pub(crate) fn answer_syncs(&mut self, turn: &mut Turn<'_>, error: ErrorCode) {
-        let ids: Vec<String> = self.members.keys().cloned().collect();
-        for id in ids {
-            let ticket = self.members.get_mut(&id).and_then(|m| m.sync.take());
-            if let Some(ticket) = ticket {
-                let answer = if error == ErrorCode::None {
-                    self.sync_answer(&id)
-                } else {
-                    SyncAnswer::failed(error)
-                };
-                turn.sync(ticket, answer);
-                self.renew_session(turn.now, &id);
+        for member in self.members.values() {
+            match member.sync {
+                Some(ticket) if error == ErrorCode::None => {
+                    turn.sync(ticket, self.sync_answer(member))
+                }
+                Some(ticket) => turn.sync(ticket, SyncAnswer::failed(error)),
+                None => {}
+            }
+        }
+        for member in self.members.values_mut() {
+            if member.sync.take().is_some() {
+                self.wake_ns = self.wake_ns.min(member.renew_session(turn.now));
             }
         }
     }
 
     /// The share of a member.
-    pub(crate) fn sync_answer(&self, id: &str) -> SyncAnswer {
-        let member = self.members.get(id);
+    pub(crate) fn sync_answer(&self, member: &Member) -> SyncAnswer {
         SyncAnswer {
             error: ErrorCode::None,
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol.clone(),
-            assignment: member.map_or_else(Vec::new, |m| m.assignment.clone()),
+            assignment: member.assignment.clone(),
         }
     }
 

@@ -167,7 +167,7 @@ pub struct MemberIdentity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
     pub name: String,
-    pub metadata: Vec<u8>,
+    pub metadata: Arc<[u8]>,
 }
 
 /// JoinGroup.

@@ -1,6 +1,7 @@
 //! SyncGroup, Heartbeat and LeaveGroup: what members of a generation do.
 
-use std::collections::BTreeMap;
+use std::iter::Peekable;
+use std::vec::IntoIter;
 
 use highwater_base::ErrorCode;
 
@@ -12,7 +13,14 @@ use crate::request::{LeavingMember, MemberIdentity, SyncRequest};
 use crate::turn::{Gate, Turn, write_error};
 
 /// Assignments by member id.
-type Assignments = Vec<(String, Vec<u8>)>;
+pub(crate) type Assignments = Vec<Share>;
+type Share = (String, Vec<u8>);
+
+/// Advances sorted shares past a member id, and returns the last one that names it.
+pub(crate) fn take_share(sorted: &mut Peekable<IntoIter<Share>>, id: &str) -> Option<Share> {
+    let passed = std::iter::from_fn(|| sorted.next_if(|(member, _)| member.as_str() <= id));
+    passed.last().filter(|(member, _)| member == id)
+}
 
 impl Classic {
     fn validate_identity(&self, identity: &MemberIdentity) -> Result<(), ErrorCode> {
@@ -58,7 +66,7 @@ impl Classic {
             self.sync_deadline_ns = None;
         }
         if self.state == GroupState::Stable {
-            return turn.sync(ticket, self.sync_answer(id));
+            return turn.sync(ticket, self.sync_answer(&self.members[id]));
         }
         let former = self
             .members
@@ -73,10 +81,16 @@ impl Classic {
     }
 
     /// Writes the assignment. No member gets it before it is durable.
-    fn write_assignment(&mut self, turn: &mut Turn<'_>, assignments: Assignments) {
-        let mut by_member: BTreeMap<String, Vec<u8>> = assignments.into_iter().collect();
-        by_member.retain(|id, _| self.members.contains_key(id));
-        let assigned: usize = by_member.values().map(Vec::len).sum();
+    fn write_assignment(&mut self, turn: &mut Turn<'_>, mut named: Assignments) {
+        named.sort_by(|(left, _), (right, _)| left.cmp(right));
+        let mut named = named.into_iter().peekable();
+        let shares = self
+            .members
+            .keys()
+            .map(|id| take_share(&mut named, id).unwrap_or_else(|| (id.clone(), Vec::new())));
+        let assignments = Assignments::from_iter(shares);
+
+        let assigned: usize = assignments.iter().map(|(_, it)| it.len()).sum();
         let former: usize = self.members.values().map(|m| m.assignment.len()).sum();
         // Without free memory a group still rebalances, with assignments of about the former size.
         let recorded = turn.record.latest().map_or(0, |record| record.len());
@@ -92,11 +106,11 @@ impl Classic {
             return self.prepare_rebalance(turn);
         }
         self.assigning = Some(self.generation);
-        let value = self.encode_with(|id| by_member.get(id).map_or(&[], Vec::as_slice));
+        let value = self.encode_with(assignments.iter().map(|(_, it)| &it[..]));
         let gate = Gate::Assignment {
             group: self.id.clone(),
             generation: self.generation,
-            assignments: by_member.into_iter().collect(),
+            assignments,
         };
         turn.write(value, gate);
     }
@@ -116,7 +130,7 @@ impl Classic {
             return;
         }
         self.assigning = None;
-        self.assign(assignments.into_iter().collect());
+        self.assign(assignments);
         self.transition(turn.now, GroupState::Stable);
         self.answer_syncs(turn, ErrorCode::None);
         turn.counters.rebalances_completed += 1;
@@ -212,5 +226,20 @@ impl Classic {
             return Err(ErrorCode::RebalanceInProgress);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strangers_are_skipped_and_the_last_share_of_a_member_counts() {
+        let named = [("a", 1), ("b", 2), ("b", 3), ("c", 4), ("e", 5)];
+        let named = Vec::from(named.map(|(id, share)| (id.to_owned(), vec![share])));
+        let mut named = named.into_iter().peekable();
+
+        let found = ["b", "d", "e", "f"].map(|id| take_share(&mut named, id).map(|it| it.1[0]));
+        assert_eq!(found, [Some(3), None, Some(5), None]);
     }
 }

@@ -82,7 +82,7 @@ pub(crate) struct Turn<'a> {
     /// The size up to which joins may grow the members of a group now.
     pub group_bytes_max: usize,
     /// The group's record of the classic protocol.
-    pub record: Slot<Arc<[u8]>>,
+    pub record: Slot<Arc<Vec<u8>>>,
     pub topics: &'a Topics,
     pub ids: &'a mut Prng,
     pub counters: &'a mut GroupCounters,

@@ -154,7 +154,7 @@ impl ConsumerGroup {
                     .protocols
                     .iter()
                     .find(|it| Some(&it.name) == protocol)
-                    .map(|it| it.metadata.clone())
+                    .map(|it| it.metadata.to_vec())
                     .unwrap_or_default(),
                 assignment: encode_assignment(assigned, turn.topics),
             },

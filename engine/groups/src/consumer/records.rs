@@ -177,7 +177,7 @@ impl Profile {
                 profile.protocols = stored::list(field, |field| {
                     let protocol = Protocol {
                         name: text(field)?,
-                        metadata: field.bytes(true, "metadata")?.to_vec(),
+                        metadata: field.bytes(true, "metadata")?.into(),
                     };
                     field.skip_tags().map(|()| protocol)
                 })?;

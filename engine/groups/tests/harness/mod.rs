@@ -314,7 +314,7 @@ pub fn identity(member: &str, generation: i32) -> MemberIdentity {
 pub fn protocol(name: &str, metadata: &[u8]) -> Protocol {
     Protocol {
         name: name.into(),
-        metadata: metadata.to_vec(),
+        metadata: metadata.into(),
     }
 }
 

@@ -147,7 +147,7 @@ fn a_changed_subscription_rebalances() {
     let mut world = World::new(config());
     let (ids, _) = world.stable(&["one", "two"]);
     let mut changed = join_request("two", &ids[1]);
-    changed.protocols[0].metadata.push(1);
+    changed.protocols[0].metadata = b"changed"[..].into();
     let follows = join(&mut world, changed);
     assert_eq!(world.heartbeat(&ids[0], 1), ErrorCode::RebalanceInProgress);
     let leads = join(&mut world, join_request("one", &ids[0]));
@@ -393,7 +393,7 @@ fn a_static_id_given_at_the_end_of_a_join_phase_is_not_fenced_after_a_crash() {
     let (instance, _) = members[1].clone();
     // A changed subscription, so that everyone has to join again.
     let mut changed = static_join(&members[0].0, &members[0].1);
-    changed.protocols[0].metadata.push(1);
+    changed.protocols[0].metadata = b"changed"[..].into();
     let leader = join(&mut world, changed);
     let returned = join(&mut world, static_join(&instance, ""));
     assert!(

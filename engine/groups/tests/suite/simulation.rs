@@ -139,9 +139,8 @@ impl Simulation {
                     request.protocols.swap(0, 1);
                 }
                 if self.random.chance(1, 8) {
-                    request.protocols[0]
-                        .metadata
-                        .push(self.random.below(9) as u8);
+                    let metadata = &mut request.protocols[0].metadata;
+                    *metadata = [metadata[0], self.random.below(9) as u8].into();
                 }
                 let ticket = self.send(GroupRequest::Join(request));
                 self.clients[index].stage = Stage::Joining(ticket);

@@ -39,7 +39,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             .iter()
             .map(|protocol| Protocol {
                 name: protocol.name.to_string(),
-                metadata: protocol.metadata.to_vec(),
+                metadata: protocol.metadata.into(),
             })
             .collect(),
         require_known_member: arrived.request.version >= KNOWN_MEMBER_FROM,
