@@ -2,6 +2,10 @@
 //!
 //! A job works on the members as they were when it began. It resolves their subscriptions to topics, runs
 //! the assignor unless nothing has changed, and replaces the targets that differ in one step.
+//!
+//! A share group replaces them slice by slice, because each of its targets has every topic. Its members
+//! may hold the same partition, so a mix of old and new targets is safe. The assignment epoch rises with
+//! the last slice, so a coordinator that loads such a mix assigns again.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -109,19 +113,14 @@ impl Job {
                 .step()
                 .map_or((Phase::Comparing(0), 0), |work| (Phase::Planning, work)),
             Phase::Comparing(at) if at < self.members.len() => {
-                let (
-                    partitions,
-                    Candidate {
-                        id, target: former, ..
-                    },
-                ) = (
-                    std::mem::take(&mut self.plan.shares[at].partitions),
-                    &self.members[at],
-                );
+                let partitions = std::mem::take(&mut self.plan.shares[at].partitions);
+                // The end of the job would otherwise free all replaced targets in one step.
+                let former = std::mem::take(&mut self.members[at].target);
                 let target =
                     Partitions::from_iter(partitions.iter().map(|it| (self.topic_ids[it.0], it.1)));
-                if target != **former {
-                    self.targets.push((Arc::clone(id), target));
+                if target != *former {
+                    self.targets
+                        .push((Arc::clone(&self.members[at].id), target));
                 }
                 (Phase::Comparing(at + 1), NAME_COST + 2 * partitions.len())
             }
@@ -243,6 +242,12 @@ impl ConsumerGroup {
             && job.unchanged_hash != Some(job.topics_hash)
         {
             self.publish(turn, *job);
+        } else if self.kind == GroupKind::Share
+            && let Some(mut job) = self.job.take_if(|it| !it.targets.is_empty())
+        {
+            self.claim_epoch(turn, &mut job);
+            self.replace_targets(std::mem::take(&mut job.targets));
+            self.job = Some(job);
         }
     }
 
@@ -275,13 +280,17 @@ impl ConsumerGroup {
         }
     }
 
-    fn publish(&mut self, turn: &mut Turn<'_>, job: Job) {
-        self.assignment_epoch = job.epoch;
-        if job.unchanged_hash.is_some() {
-            // Only the topics had changed.
-            self.assignment_epoch = job.epoch.saturating_add(1);
+    /// Gives a job an epoch of its own, if only the topics had changed when it began.
+    fn claim_epoch(&mut self, turn: &Turn<'_>, job: &mut Job) {
+        if job.unchanged_hash.take().is_some() {
+            job.epoch = job.epoch.saturating_add(1);
             self.raise_epoch(turn.now);
         }
+    }
+
+    fn publish(&mut self, turn: &mut Turn<'_>, mut job: Job) {
+        self.claim_epoch(turn, &mut job);
+        self.assignment_epoch = job.epoch;
         self.topics_hash = job.topics_hash;
         self.set_targets(turn, job.targets);
     }
@@ -293,12 +302,16 @@ impl ConsumerGroup {
     ) {
         self.save(records::GROUP_EPOCH, "");
         self.save(records::ASSIGNMENT_EPOCH, "");
+        self.replace_targets(targets);
+        turn.counters.rebalances_completed += 1;
+    }
+
+    fn replace_targets(&mut self, targets: Vec<(Arc<str>, Partitions)>) {
         for (id, target) in targets {
             if let Some(member) = self.members.get_mut(&id) {
                 member.target = Arc::new(target);
                 self.save(records::TARGET, &id);
             }
         }
-        turn.counters.rebalances_completed += 1;
     }
 }

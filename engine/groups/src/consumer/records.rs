@@ -13,7 +13,7 @@ use highwater_wire::{DecodeError, Reader};
 use super::ConsumerGroup;
 use super::assignors::Assignor;
 use super::member::{Member, Profile, Subscription};
-use super::topics::{Partitions, by_topic};
+use super::topics::Partitions;
 use crate::consumer::kind::GroupKind;
 use crate::consumer::streams::Application;
 use crate::consumer::streams::messages::Process;
@@ -65,9 +65,11 @@ pub(crate) fn key(of: GroupKind, kind: i16, group: &str, member: &str) -> Vec<u8
 }
 
 fn put_partitions(out: &mut Vec<u8>, partitions: &Partitions) {
-    put_list(out, by_topic(partitions), |out, (topic, numbers)| {
-        topic.put(out);
-        put_list(out, numbers, |out, it| it.put(out));
+    let partitions = Vec::from_iter(partitions);
+    let topics = Vec::from_iter(partitions.chunk_by(|left, right| left.0 == right.0));
+    put_list(out, topics, |out, of_topic| {
+        of_topic[0].0.put(out);
+        put_list(out, of_topic, |out, (_, number)| number.put(out));
         put_no_tags(out);
     });
 }
