@@ -106,11 +106,8 @@ impl Group {
         self.state_slots().next().is_none()
     }
 
-    fn latest_state(&self, partition: Address) -> Result<Option<DeliveryState>, ErrorCode> {
-        let bytes = self
-            .consumer_records
-            .get(&key_of(&self.id, partition)[..])
-            .and_then(Slot::latest);
+    fn latest_state(&self, key: &[u8]) -> Result<Option<DeliveryState>, ErrorCode> {
+        let bytes = self.consumer_records.get(key).and_then(Slot::latest);
         bytes
             .map(|it| DeliveryState::decode(it))
             .transpose()
@@ -126,13 +123,9 @@ impl Group {
         Ok(())
     }
 
-    fn put_state(&self, batch: &mut Records, partition: Address, state: &mut DeliveryState) {
+    fn put_state(&self, batch: &mut Records, key: &[u8], state: &mut DeliveryState) {
         state.saved_ms = batch.timestamp();
-        batch.consumer(
-            &self.id,
-            &key_of(&self.id, partition),
-            Some(&state.encode()),
-        );
+        batch.consumer(&self.id, key, Some(&state.encode()));
     }
 
     fn perform(
@@ -153,7 +146,8 @@ impl Group {
                 leader_epoch,
                 lease,
             } => {
-                let mut state = match self.latest_state(partition)? {
+                let key = key_of(&self.id, partition);
+                let mut state = match self.latest_state(&key)? {
                     Some(known) => known,
                     None if is_empty => return Err(ErrorCode::GroupIdNotFound),
                     None => {
@@ -173,18 +167,19 @@ impl Group {
                     state.lease = lease;
                     state.leader_epoch = leader_epoch;
                     state.in_flight = 0;
-                    self.put_state(batch, partition, &mut state);
+                    self.put_state(batch, &key, &mut state);
                 }
                 states.insert(partition, state);
             }
             ShareCommand::Save(partition, mut state) => {
+                let key = key_of(&self.id, partition);
                 let known = self
-                    .latest_state(partition)?
+                    .latest_state(&key)?
                     .filter(|it| it.state_epoch == state.state_epoch || mutant("Q05"));
                 let known = known.ok_or(ErrorCode::FencedStateEpoch)?;
                 if state.sequence > known.sequence || mutant("Q06") {
                     (state.lease, state.leader_epoch) = (known.lease, known.leader_epoch);
-                    self.put_state(batch, partition, &mut state);
+                    self.put_state(batch, &key, &mut state);
                 }
             }
             ShareCommand::Describe => states.extend(self.share_states()),
@@ -193,12 +188,14 @@ impl Group {
             }
             ShareCommand::Reset(offsets) => self.reset_states(turn, offsets, batch)?,
             ShareCommand::Delete(topics) => {
-                for (partition, _) in self
-                    .state_slots()
-                    .filter(|((topic, _), slot)| topics.contains(topic) && slot.latest().is_some())
-                {
-                    batch.consumer(&self.id, &key_of(&self.id, partition), None);
-                    states.insert(partition, DeliveryState::default());
+                for (key, slot) in &self.consumer_records {
+                    if let Some(partition) = partition_of(key)
+                        && topics.contains(&partition.0)
+                        && slot.latest().is_some()
+                    {
+                        batch.consumer(&self.id, key, None);
+                        states.insert(partition, DeliveryState::default());
+                    }
                 }
             }
         }
@@ -211,22 +208,20 @@ impl Group {
         offsets: BTreeMap<Address, i64>,
         batch: &mut Records,
     ) -> Result<(), ErrorCode> {
-        self.check_room(
-            turn,
-            offsets
-                .keys()
-                .filter(|it| self.latest_state(**it) == Ok(None))
-                .count(),
-        )?;
+        let (mut added, mut resets) = (0, Vec::with_capacity(offsets.len()));
+        for (partition, offset) in offsets {
+            let key = key_of(&self.id, partition);
+            let known = self.latest_state(&key);
+            added += usize::from(known == Ok(None));
+            let leader_epoch = known.ok().flatten().map_or(0, |it| it.leader_epoch);
+            resets.push((key, leader_epoch, offset));
+        }
+        self.check_room(turn, added)?;
+
         if self.kind().is_none() {
             self.found(turn, GroupKind::Share);
         }
-        for (partition, offset) in offsets {
-            let leader_epoch = self
-                .latest_state(partition)
-                .ok()
-                .flatten()
-                .map_or(0, |it| it.leader_epoch);
+        for (key, leader_epoch, offset) in resets {
             let start = offset.clamp(-1, OFFSET_MAX);
             let mut state = DeliveryState {
                 state_epoch: turn.ids.next_u64() as i64,
@@ -235,7 +230,7 @@ impl Group {
                 end: start,
                 ..DeliveryState::default()
             };
-            self.put_state(batch, partition, &mut state);
+            self.put_state(batch, &key, &mut state);
         }
         Ok(())
     }
