@@ -119,9 +119,9 @@ impl Application {
         topology
     }
 
-    /// Every task with its number of standbys.
-    fn tasks(&self) -> BTreeMap<Task, usize> {
-        let mut tasks = BTreeMap::new();
+    /// Every task with its number of standbys, sorted.
+    fn tasks(&self) -> Vec<(Task, usize)> {
+        let mut tasks = Vec::new();
         for (subtopology, (part, width)) in
             (0..).zip(self.topology.subtopologies.iter().zip(&self.layout.widths))
         {
@@ -140,6 +140,7 @@ impl Application {
                 )
             }));
         }
+        tasks.sort_unstable();
         tasks
     }
 
@@ -339,28 +340,27 @@ impl ConsumerGroup {
             return;
         }
         // The first threads of all processes come first, so that few tasks spread over processes.
-        let mut ranks = BTreeMap::<&str, usize>::new();
+        let mut processes = BTreeMap::<&str, (usize, usize)>::new();
         let (mut ranked, mut changed) = (Vec::new(), Vec::new());
         for (id, member) in &self.members {
             if !application.is_stale(member) {
-                let rank = ranks.entry(process_id(member)).or_default();
+                let next = processes.len();
+                let (process, rank) = processes.entry(process_id(member)).or_insert((next, 0));
                 *rank += 1;
-                ranked.push((*rank, id, member));
+                ranked.push((*rank, id, *process, member));
             } else if !member.target.is_empty() {
                 changed.push((Arc::clone(id), Partitions::new()));
             }
         }
         ranked.sort_by_key(|(rank, ..)| *rank);
 
-        let threads = Vec::from_iter(ranked.iter().map(|(.., member)| Thread {
-            process: process_id(member),
+        let threads = Vec::from_iter(ranked.iter().map(|&(.., process, member)| Thread {
+            process,
             former: &member.target,
         }));
         let targets = assignor::assign(&threads, &application.tasks());
-        for ((_, id, member), target) in ranked.into_iter().zip(targets) {
-            if target != *member.target {
-                changed.push((Arc::clone(id), target));
-            }
+        for ((_, id, ..), target) in ranked.into_iter().zip(targets) {
+            changed.extend(target.map(|it| (Arc::clone(id), it)));
         }
         self.assignment_epoch = self.epoch;
         self.set_targets(turn, changed);

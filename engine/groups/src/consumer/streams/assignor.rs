@@ -1,6 +1,7 @@
 //! The sticky assignor. Members get equally many active tasks, and no process gets a task twice.
 //!
 //! Within that, a task stays with its member, or else goes to a process that has its state.
+//! It runs in one step, so threads, processes and tasks are indexes, and only changed targets are built.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,117 +10,148 @@ use crate::consumer::topics::Partitions;
 
 /// A member with its former target.
 pub(super) struct Thread<'a> {
-    pub process: &'a str,
+    /// Processes are numbered from 0, without gaps.
+    pub process: usize,
     pub former: &'a Partitions,
 }
 
+/// For each task, the threads that have it.
+type Holders = Vec<Vec<(usize, Role)>>;
+
 struct TaskPlan<'a> {
     threads: &'a [Thread<'a>],
-    targets: Vec<Partitions>,
-    /// The number of tasks and the index of every thread.
-    loads: BTreeSet<(usize, usize)>,
-    /// The processes that have each task.
-    hosts: BTreeMap<Task, Vec<&'a str>>,
+    holders: Holders,
+    /// The number of tasks of each thread.
+    loads: Vec<usize>,
     /// Every thread may have `quota` tasks, and `extras` more threads one beyond that.
     quota: usize,
     extras: usize,
 }
 
 impl TaskPlan<'_> {
-    fn give(&mut self, thread: usize, task: Task, role: Role) {
-        let load = self.targets[thread].len();
-        self.extras = self.extras.saturating_sub(usize::from(load >= self.quota));
-        self.loads.remove(&(load, thread));
-        self.loads.insert((load + 1, thread));
-        self.targets[thread].insert(task.with(role));
-        self.hosts
-            .entry(task)
-            .or_default()
-            .push(self.threads[thread].process);
+    fn give(&mut self, thread: usize, task: usize, role: Role) {
+        let is_extra = self.loads[thread] >= self.quota;
+        self.extras = self.extras.saturating_sub(usize::from(is_extra));
+        self.loads[thread] += 1;
+        self.holders[task].push((thread, role));
     }
 
-    fn is_new_to(&self, thread: usize, task: Task) -> bool {
-        self.hosts
-            .get(&task)
-            .is_none_or(|it| !it.contains(&self.threads[thread].process))
+    fn is_new_to(&self, thread: usize, task: usize) -> bool {
+        let mut holders = self.holders[task].iter();
+        holders.all(|(it, _)| self.threads[*it].process != self.threads[thread].process)
     }
 
     /// Gives each task to the emptiest thread that may have it. If an emptier one may not, that takes over
     /// the thread's previous task.
-    fn spread(&mut self, open: Vec<Task>, role: Role) {
+    fn spread(&mut self, open: Vec<usize>, role: Role) {
+        let mut by_load = BTreeSet::from_iter(self.loads.iter().copied().zip(0..));
         let mut previous = BTreeMap::new();
         for task in open {
-            let found = self.loads.iter().find(|(_, at)| self.is_new_to(*at, task));
+            let found = by_load.iter().find(|(_, at)| self.is_new_to(*at, task));
             let &(load, thread) = found.expect("there are fewer replicas than processes");
+
+            let mut grown = thread;
             if let Some(passed) = previous.insert(thread, task)
-                && let Some(&(least, other)) = self.loads.first()
+                && let Some(&(least, other)) = by_load.first()
                 && least < load
                 && self.is_new_to(other, passed)
             {
-                self.targets[thread].remove(&passed.with(role));
-                self.loads.remove(&(load, thread));
-                self.hosts
-                    .entry(passed)
-                    .or_default()
-                    .retain(|it| *it != self.threads[thread].process);
+                self.holders[passed].retain(|(it, _)| *it != thread);
+                self.loads[thread] -= 1;
                 self.give(other, passed, role);
+                grown = other;
             }
             self.give(thread, task, role);
+
+            by_load.remove(&(self.loads[grown] - 1, grown));
+            by_load.insert((self.loads[grown], grown));
         }
     }
 
     /// Places the tasks that one of their candidates has room for, and leaves the others in `open`.
     fn prefer<I: Iterator<Item = usize>>(
         &mut self,
-        open: &mut Vec<Task>,
+        open: &mut Vec<usize>,
         role: Role,
-        candidates: impl Fn(Task) -> I,
+        candidates: impl Fn(usize) -> I,
     ) {
         open.retain(|&task| {
             let limit = self.quota + self.extras.min(1);
-            let found = candidates(task)
-                .find(|it| self.targets[*it].len() < limit && self.is_new_to(*it, task));
+            let found =
+                candidates(task).find(|it| self.loads[*it] < limit && self.is_new_to(*it, task));
             found.map(|thread| self.give(thread, task, role)).is_none()
         });
     }
+
+    fn changed_targets(
+        &self,
+        tasks: &[(Task, usize)],
+        former: &Holders,
+    ) -> Vec<Option<Partitions>> {
+        let sizes = self.threads.iter().zip(&self.loads);
+        let mut targets = Vec::from_iter(
+            sizes.map(|(thread, load)| (thread.former.len() != *load).then(Partitions::new)),
+        );
+        for (holders, former) in self.holders.iter().zip(former) {
+            for (thread, _) in holders.iter().filter(|it| !former.contains(it)) {
+                targets[*thread] = Some(Partitions::new());
+            }
+        }
+
+        for (holders, (task, _)) in self.holders.iter().zip(tasks) {
+            for &(thread, role) in holders {
+                if let Some(target) = &mut targets[thread] {
+                    target.insert(task.with(role));
+                }
+            }
+        }
+        targets
+    }
 }
 
-/// The target of each thread. `tasks` has the number of standbys for each.
-pub(super) fn assign(threads: &[Thread<'_>], tasks: &BTreeMap<Task, usize>) -> Vec<Partitions> {
-    let count = threads.len();
-    if count == 0 {
+/// The target of each thread, if it changes. `tasks` are sorted, each with its number of standbys.
+pub(super) fn assign(threads: &[Thread<'_>], tasks: &[(Task, usize)]) -> Vec<Option<Partitions>> {
+    let Some(last_process) = threads.iter().map(|it| it.process).max() else {
         return Vec::new();
-    }
-    let mut holders = BTreeMap::<_, Vec<usize>>::new();
-    let mut processes = BTreeMap::<_, Vec<usize>>::new();
+    };
+
+    let mut former: Holders = vec![Vec::new(); tasks.len()];
+    let mut processes = vec![Vec::new(); last_process + 1];
     for (at, thread) in threads.iter().enumerate() {
-        processes.entry(thread.process).or_default().push(at);
-        for held in thread.former {
-            holders.entry(*held).or_default().push(at);
+        processes[thread.process].push(at);
+        for (role, task) in thread.former.iter().copied().map(Task::of) {
+            if let Ok(index) = tasks.binary_search_by_key(&task, |(it, _)| *it) {
+                former[index].push((at, role));
+            }
         }
     }
-    let had = |task: Task, role| holders.get(&task.with(role)).into_iter().flatten().copied();
+    let had = |task: usize, role: Role| {
+        let holders = former[task].iter().filter(move |(_, it)| *it == role);
+        holders.map(|(thread, _)| *thread)
+    };
     let knew = |task| had(task, Role::Standby).chain(had(task, Role::Active));
+
+    let count = threads.len();
     let mut plan = TaskPlan {
         threads,
-        targets: vec![Partitions::new(); count],
-        loads: (0..count).map(|at| (0, at)).collect(),
-        hosts: BTreeMap::new(),
+        holders: vec![Vec::new(); tasks.len()],
+        loads: vec![0; count],
         quota: 0,
         extras: 0,
     };
     let standbys = tasks
         .iter()
-        .flat_map(|(task, wanted)| std::iter::repeat_n(*task, (processes.len() - 1).min(*wanted)));
+        .enumerate()
+        .flat_map(|(task, (_, wanted))| std::iter::repeat_n(task, last_process.min(*wanted)));
     let mut total = 0;
     for (role, mut open) in [
-        (Role::Active, Vec::from_iter(tasks.keys().copied())),
+        (Role::Active, Vec::from_iter(0..tasks.len())),
         (Role::Standby, standbys.collect()),
     ] {
         total += open.len();
         plan.quota = total / count;
-        plan.extras =
-            (total % count).saturating_sub(plan.loads.range((plan.quota + 1, 0)..).count());
+        let beyond = plan.loads.iter().filter(|it| **it > plan.quota).count();
+        plan.extras = (total % count).saturating_sub(beyond);
         plan.prefer(&mut open, role, |task| had(task, role));
         plan.prefer(&mut open, role, knew);
         plan.prefer(&mut open, role, |task| {
@@ -128,10 +160,10 @@ pub(super) fn assign(threads: &[Thread<'_>], tasks: &BTreeMap<Task, usize>) -> V
                 .copied()
         });
         // In this order each subtopology spreads over the threads.
-        open.sort_by_key(|it| it.subtopology);
+        open.sort_by_key(|it| tasks[*it].0.subtopology);
         plan.spread(open, role);
     }
-    plan.targets
+    plan.changed_targets(tasks, &former)
 }
 
 #[cfg(test)]
@@ -141,7 +173,7 @@ mod tests {
     #[test]
     fn three_processes_get_one_standby_each() {
         let former = &Partitions::new();
-        let threads = ["a", "b", "c"].map(|process| Thread { process, former });
+        let threads = [0, 1, 2].map(|process| Thread { process, former });
         let tasks = (0..3).map(|partition| {
             (
                 Task {
@@ -151,10 +183,14 @@ mod tests {
                 1,
             )
         });
-        assert!(
-            assign(&threads, &tasks.collect())
-                .iter()
-                .all(|it| it.len() == 2)
-        );
+        let tasks = Vec::from_iter(tasks);
+        let targets = Vec::from_iter(assign(&threads, &tasks).into_iter().flatten());
+        assert!(targets.iter().map(Partitions::len).eq([2; 3]));
+
+        let threads = [0, 1, 2].map(|process| Thread {
+            process,
+            former: &targets[process],
+        });
+        assert_eq!(assign(&threads, &tasks), [None, None, None], "they stay");
     }
 }
