@@ -2,6 +2,7 @@
 //! different racks as far as there are so many, and the partitions of one node round its cores.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use highwater_base::NodeId;
 
@@ -9,7 +10,7 @@ use highwater_base::NodeId;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placed {
     /// The preferred leader first.
-    pub replicas: Vec<NodeId>,
+    pub replicas: Rc<[NodeId]>,
     /// Selects its core on each node: see [`crate::core_of_slot`].
     pub core_slot: u32,
 }
@@ -43,14 +44,22 @@ pub fn place(
         return None;
     }
     let nodes = alternate_racks(nodes);
-    let place = |number: u32| {
+
+    // The replicas repeat once every node has led with each other one as its first follower.
+    let period = nodes.len() * (nodes.len() - 1).max(1);
+    let mut placed: Vec<Placed> = Vec::with_capacity((first..end).len());
+    for number in first..end {
         let (round, leader) = (number as usize / nodes.len(), number as usize % nodes.len());
-        Placed {
-            replicas: replicas(&nodes, replication_factor, leader, round),
+        let replicas = match placed.len().checked_sub(period) {
+            Some(earlier) => Rc::clone(&placed[earlier].replicas),
+            None => replicas(&nodes, replication_factor, leader, round),
+        };
+        placed.push(Placed {
+            replicas,
             core_slot: round as u32,
-        }
-    };
-    Some((first..end).map(place).collect())
+        });
+    }
+    Some(placed)
 }
 
 /// The leader, and followers behind it. Who comes first of them changes with each round, so that what a
@@ -60,7 +69,7 @@ fn replicas(
     count: usize,
     leader: usize,
     round: usize,
-) -> Vec<NodeId> {
+) -> Rc<[NodeId]> {
     let others = nodes.len() - 1;
     let behind = (0..others).map(|it| (leader + 1 + (it + round) % others) % nodes.len());
     let mut left: Vec<usize> = behind.collect();
@@ -106,6 +115,16 @@ mod tests {
             }
         }
         assert_eq!(place(&[(NodeId(1), None)], 2, (0, 1)), None);
+    }
+
+    #[test]
+    fn a_partition_has_the_same_place_alone_and_among_many() {
+        for size in 1..=5 {
+            let nodes = Vec::from_iter((0..size).map(|it| (NodeId(it), None)));
+            let placed = |numbers| place(&nodes, nodes.len(), numbers).unwrap();
+            let alone = Vec::from_iter((7..70).flat_map(|it| placed((it, it + 1))));
+            assert_eq!(placed((7, 70)), alone);
+        }
     }
 
     #[test]

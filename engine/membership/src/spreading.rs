@@ -15,6 +15,9 @@ const GOLDEN_RATIO: u64 = 1_327_217_885;
 /// Limits the work on the controller's shard. In a cluster with more partitions, new ones only take their
 /// leader's cores in turn.
 const COUNTED_PARTITIONS_MAX: usize = 8192;
+/// A topic with more partitions than both of these is spread by [`GOLDEN_RATIO`], without a search.
+const WIDE_PARTITIONS: usize = 2048;
+const WIDE_PARTITIONS_PER_CORE: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
@@ -65,22 +68,30 @@ impl CoreLoads {
             .values_mut()
             .flatten()
             .for_each(|load| load.topic = Counts::default());
+
+        let all_cores: usize = self.nodes.values().map(Vec::len).sum();
+        let is_wide = partitions.len() > WIDE_PARTITIONS.max(all_cores * WIDE_PARTITIONS_PER_CORE);
+        // Nobody reads the counts after a wide topic that passes the limit.
+        let counts = !is_wide || self.partitions + partitions.len() < COUNTED_PARTITIONS_MAX;
+        let leaders = Vec::from_iter(self.nodes.iter().map(|(node, it)| (*node, it.len() as u64)));
+        let spacing = POSITIONS.div_ceil(leaders.len().max(1) as u64);
+
         for placed in partitions {
-            let leader = placed.replicas[0];
-            let offset = self.nodes.range(..leader).count() as u64
-                * POSITIONS.div_ceil(self.nodes.len() as u64);
-            let preferred = in_turn(
-                placed.core_slot.into(),
-                offset,
-                self.nodes[&leader].len() as u64,
-            );
-            if self.partitions < COUNTED_PARTITIONS_MAX {
-                let nodes =
-                    Vec::from_iter(placed.replicas.iter().map(|node| &self.nodes[node][..]));
-                placed.core_slot = least_loaded(preferred, &nodes);
+            let rank = leaders.binary_search_by_key(&placed.replicas[0], |(node, _)| *node);
+            let rank = rank.expect("the leader has registered");
+            let (round, offset) = (u64::from(placed.core_slot), rank as u64 * spacing);
+            let preferred = match is_wide {
+                true => round * GOLDEN_RATIO + offset,
+                false => in_turn(round, offset, leaders[rank].1),
+            };
+            placed.core_slot = range_slot(preferred);
+
+            if counts && self.partitions < COUNTED_PARTITIONS_MAX {
+                if !is_wide {
+                    let nodes = placed.replicas.iter().map(|node| &self.nodes[node][..]);
+                    placed.core_slot = least_loaded(preferred, &Vec::from_iter(nodes));
+                }
                 self.count(placed.core_slot, &placed.replicas);
-            } else {
-                placed.core_slot = range_slot(preferred);
             }
             self.partitions += 1;
         }

@@ -231,7 +231,7 @@ impl Controller {
             loads.spread(&mut placed);
         }
         let placed = placed.into_iter().map(|placed| PlacedPartition {
-            nodes: placed.replicas.into_iter().map(|node| node.0).collect(),
+            nodes: placed.replicas.iter().map(|node| node.0).collect(),
             core_slot: placed.core_slot,
         });
         let partitions: Vec<PlacedPartition> = placed.collect();

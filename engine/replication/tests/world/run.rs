@@ -112,7 +112,7 @@ impl World {
         let (mut cluster, mut written) = (Cluster::default(), BTreeMap::new());
         for (number, placed) in placed.into_iter().enumerate() {
             let partition = (TopicId([1; 16]), PartitionIndex(number as i32));
-            let quorum = Quorum::new(placed.replicas, 1);
+            let quorum = Quorum::new(placed.replicas.to_vec(), 1);
             // Not as they are placed: so few partitions would be on core 0 only.
             cluster.create(partition, (number as u32, quorum), None);
             let fresh = Written {
