@@ -141,9 +141,11 @@ impl Metadata {
     /// Does one step: reads committed batches, applies one record to the image, or completes a batch.
     pub fn apply_next(&mut self, cx: &mut Context<'_>, logins: &mut Logins) -> Option<Applied> {
         let Some(batch) = self.unapplied.front() else {
+            let was_decoding = self.node().log.is_decoding();
             let batches = self.node().log.read(cx);
             self.unapplied.extend(batches);
-            if self.node().log.is_decoding() {
+            // A long batch is read, decoded and applied in different turns.
+            if was_decoding || self.node().log.is_decoding() {
                 self.pause(cx);
             }
             return None;

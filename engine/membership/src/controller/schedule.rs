@@ -18,7 +18,7 @@ const FENCE_NS: u64 = 150_000;
 /// The pause between two slices.
 const SLICE_NS: u64 = 100_000;
 /// Beginning a change of leader costs a slice as much as checking this many partitions.
-const ELECTION_COST: usize = 16;
+const ELECTION_COST: usize = 32;
 /// The elections that one slice retries.
 const RETRIES_PER_TURN: usize = 256;
 /// Leaders that change in one round because others are preferred.

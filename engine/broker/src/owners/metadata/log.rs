@@ -24,6 +24,8 @@ use crate::parts::context::Context;
 pub(super) const RETRY_MS: u64 = 20;
 /// After this many records the reader pauses, so that a failover of many partitions stalls no core.
 const RECORDS_PER_TURN: usize = 1024;
+/// A batch counts as at least one record for so many bytes.
+const RECORD_BYTES: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reader {
@@ -266,7 +268,8 @@ impl MetadataLog {
                 continue;
             }
             self.reader = Reader::Due;
-            if header.record_count as usize > slice_records(cx.core) && may_lag(cx.core) {
+            let records = (header.record_count as usize).max(batch.len() / RECORD_BYTES);
+            if records > slice_records(cx.core) && may_lag(cx.core) {
                 self.long = Some(Box::new(LongBatch {
                     header,
                     bytes: batch.to_vec(),

@@ -78,8 +78,13 @@ impl Replicas {
                 continue;
             };
 
-            // Closing a log takes twice as long, because it also removes a directory.
-            let cost = 1 + usize::from(matches!(job.action, Action::Close { .. }));
+            let cost = match job.action {
+                // It also removes a directory.
+                Action::Close { .. } => 2,
+                // The same turn serves the replicas that the other nodes have just opened.
+                Action::Open if cx.core.replicator.is_some() => 2,
+                Action::Open | Action::Configure => 1,
+            };
             let count = job.partitions.len().min(room.div_ceil(cost));
             let from = job.partitions.start;
             job.partitions.start += count as u32;
