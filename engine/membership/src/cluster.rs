@@ -9,10 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{CoreId, DiskId, Epoch, NodeId, TopicId};
+use highwater_base::{CoreId, DiskId, Epoch, NodeId, PartitionIndex, TopicId};
 use highwater_consensus::{Assignment, Incarnation, Partition, Quorum};
 
 use self::partition_map::PartitionMap;
+pub use self::partition_map::Row as PartitionRow;
 use crate::record::{Record, Registration};
 use crate::slots::{SlotKinds, core_of_slot, is_modulo};
 use crate::spreading::CoreLoads;
@@ -23,14 +24,6 @@ use crate::version;
 pub struct Node {
     pub incarnation: Incarnation,
     pub registration: Registration,
-}
-
-/// A partition, and where it is.
-#[derive(Clone, Debug)]
-struct Placement {
-    /// Selects its core on each node: see [`core_of_slot`].
-    core_slot: u32,
-    assignment: Assignment,
 }
 
 /// What a record has changed.
@@ -55,7 +48,7 @@ pub struct Cluster {
     controller: Option<(NodeId, Epoch)>,
     nodes: BTreeMap<NodeId, Node>,
     removed_disks: BTreeMap<NodeId, Vec<DiskId>>,
-    partitions: PartitionMap<Placement>,
+    partitions: PartitionMap<Assignment>,
     /// How many partitions that others could lead as well each node leads.
     led: BTreeMap<NodeId, usize>,
     /// The last version that was finalized.
@@ -203,15 +196,15 @@ impl Cluster {
     }
 
     fn change(&mut self, partition: Partition, change: impl FnOnce(&mut Assignment)) {
-        let Some(placement) = self.partitions.get_mut(partition) else {
+        let Some(assignment) = self.partitions.get_mut(partition) else {
             return;
         };
-        let former = replaceable_leader(&placement.assignment);
-        self.refills_left -= usize::from(!placement.assignment.target.restores.is_empty());
-        change(&mut placement.assignment);
-        self.refills_left += usize::from(!placement.assignment.target.restores.is_empty());
-        let later = replaceable_leader(&placement.assignment);
-        match placement.assignment.is_automatic {
+        let former = replaceable_leader(assignment);
+        self.refills_left -= usize::from(!assignment.target.restores.is_empty());
+        change(assignment);
+        self.refills_left += usize::from(!assignment.target.restores.is_empty());
+        let later = replaceable_leader(assignment);
+        match assignment.is_automatic {
             true => self.automatic.insert(partition),
             false => self.automatic.remove(&partition),
         };
@@ -227,12 +220,11 @@ impl Cluster {
         min_insync: usize,
         allows_unclean: bool,
     ) {
-        for (index, Placement { assignment, .. }) in self.partitions.of_topic_mut(topic) {
-            if partitions.contains(&(index.0 as u32)) {
+        self.partitions
+            .change_range(topic, partitions, |assignment| {
                 assignment.target.min_insync = min_insync.max(1);
                 assignment.target.allows_unclean = allows_unclean;
-            }
-        }
+            });
     }
 
     /// A partition that a snapshot has created is in this state.
@@ -309,11 +301,6 @@ impl Cluster {
         self.finalized.unwrap_or(version::OLDEST)
     }
 
-    /// Allocates the memory for `count` more partitions of a topic at once.
-    pub fn reserve(&mut self, topic: TopicId, count: usize) {
-        self.partitions.reserve(topic, count);
-    }
-
     /// There is a new partition. Nothing was ever written to it, so any of its replicas may lead first.
     pub fn create(
         &mut self,
@@ -321,24 +308,51 @@ impl Cluster {
         (core_slot, quorum): (u32, Quorum),
         leader: Option<Incarnation>,
     ) {
-        let epoch = Epoch(self.first_epoch.0 + u32::from(leader.is_some()));
-        let assignment = Assignment::new(epoch, leader, quorum);
-        self.count_leader(None, replaceable_leader(&assignment));
-        self.modulo_slots += usize::from(is_modulo(core_slot));
-        let placement = Placement {
+        let (topic, index) = partition;
+        let row = PartitionRow {
+            index,
             core_slot,
-            assignment,
+            value: 0,
         };
-        self.partitions.insert(partition, placement);
+        self.create_all(topic, &[row], vec![(quorum, leader)]);
+    }
+
+    /// [`Cluster::create`] for many partitions of a topic. Each row selects its quorum and leader.
+    pub fn create_all(
+        &mut self,
+        topic: TopicId,
+        rows: &[PartitionRow],
+        values: Vec<(Quorum, Option<Incarnation>)>,
+    ) {
+        let assignments = values.into_iter().map(|(quorum, leader)| {
+            let epoch = Epoch(self.first_epoch.0 + u32::from(leader.is_some()));
+            Assignment::new(epoch, leader, quorum)
+        });
+        for (assignment, partitions) in self.partitions.insert(topic, rows, assignments) {
+            if let Some(node) = replaceable_leader(assignment) {
+                *self.led.entry(node).or_default() += partitions;
+            }
+        }
+        self.modulo_slots += rows.iter().filter(|it| is_modulo(it.core_slot)).count();
     }
 
     /// A topic was deleted.
     pub fn remove_topic(&mut self, topic: TopicId) {
-        for (index, removed) in self.partitions.remove_topic(topic) {
-            self.automatic.remove(&(topic, index));
-            self.modulo_slots -= usize::from(is_modulo(removed.core_slot));
-            self.refills_left -= usize::from(!removed.assignment.target.restores.is_empty());
-            self.count_leader(replaceable_leader(&removed.assignment), None);
+        let Some(removed) = self.partitions.remove_topic(topic) else {
+            return;
+        };
+        let all = (topic, PartitionIndex(i32::MIN))..=(topic, PartitionIndex(i32::MAX));
+        self.automatic.extract_if(all, |_| true).for_each(drop);
+        self.modulo_slots -= removed.core_slots().filter(|it| is_modulo(*it)).count();
+
+        for (assignment, partitions) in removed.into_values() {
+            if !assignment.target.restores.is_empty() {
+                self.refills_left -= partitions;
+            }
+            if let Some(led) = replaceable_leader(&assignment).and_then(|it| self.led.get_mut(&it))
+            {
+                *led -= partitions;
+            }
         }
     }
 
@@ -395,14 +409,24 @@ impl Cluster {
     /// Who has a partition, and who leads it.
     #[must_use]
     pub fn partition(&self, partition: Partition) -> Option<&Assignment> {
-        let placement = self.partitions.get(partition);
-        placement.map(|placement| &placement.assignment)
+        self.partitions
+            .get(partition)
+            .map(|(_, assignment)| assignment)
+    }
+
+    /// Looks a topic up once, for the core slots and assignments of many of its partitions.
+    pub fn placements<'a>(
+        &'a self,
+        topic: TopicId,
+    ) -> impl Fn(PartitionIndex) -> Option<(u32, &'a Assignment)> {
+        let rows = self.partitions.topic(topic);
+        move |index| rows?.get(index)
     }
 
     /// The slot that selects a partition's core on each node: see [`core_of_slot`].
     #[must_use]
     pub fn core_slot(&self, partition: Partition) -> Option<u32> {
-        Some(self.partitions.get(partition)?.core_slot)
+        self.partitions.get(partition).map(|(slot, _)| slot)
     }
 
     /// The core that a partition belongs to on a node, if both are known.
@@ -423,7 +447,7 @@ impl Cluster {
         let partitions = self
             .partitions
             .iter()
-            .map(|(_, it)| (it.core_slot, &it.assignment.target.nodes[..]));
+            .map(|(_, (slot, it))| (slot, &it.target.nodes[..]));
         (self.version() >= version::CORE_RANGES)
             .then(|| CoreLoads::new(cores, self.partitions.count(), partitions))
     }
@@ -448,13 +472,13 @@ impl Cluster {
     ) -> impl Iterator<Item = (Partition, &Assignment)> {
         self.partitions
             .iter_from(first)
-            .map(|(partition, it)| (partition, &it.assignment))
+            .map(|(partition, (_, assignment))| (partition, assignment))
     }
 
     /// All partitions.
     pub fn partitions(&self) -> impl Iterator<Item = (Partition, &Assignment)> {
         self.partitions
             .iter()
-            .map(|(partition, placement)| (partition, &placement.assignment))
+            .map(|(partition, (_, assignment))| (partition, assignment))
     }
 }

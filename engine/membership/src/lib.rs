@@ -38,7 +38,7 @@ mod sync_state;
 mod timing;
 pub mod version;
 
-pub use cluster::{Change, Cluster, Node};
+pub use cluster::{Change, Cluster, Node, PartitionRow};
 pub use controller::{Controller, Output, Recovery};
 pub use election::ElectionInDoubt;
 pub use member::{Member, MemberState};

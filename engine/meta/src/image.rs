@@ -328,12 +328,7 @@ impl Image {
     /// The slot that selects a partition's core on this node. `None` when other nodes have it.
     #[must_use]
     pub fn core_slot(&self, topic: &Topic, partition: u32) -> Option<u32> {
-        let replicas = self.cluster.partition(topic.partition(partition));
-        match replicas {
-            None => Some(topic.core_slot_base.wrapping_add(partition)),
-            Some(it) if !it.has_replica(NodeId(self.node_id)) => None,
-            Some(_) => self.cluster.core_slot(topic.partition(partition)),
-        }
+        self.core_slots(topic)(partition)
     }
 
     /// The core that has a partition, on this node with `cores` cores. `None` when other nodes have it.

@@ -5,11 +5,13 @@
 //! going on without it would be guessing.
 
 mod batch;
+mod node_list;
 mod of_cluster;
 
 use rkyv::{Archive, Deserialize, Serialize};
 
 pub use batch::{BatchDecoder, BatchEncoder, decode_batch, encode_batch};
+pub use node_list::NodeList;
 pub(crate) use of_cluster::quorum_of;
 pub use of_cluster::{
     Election, NodeRegistration, PlacedPartition, ReplicaId, UncleanElection, Voters,

@@ -136,12 +136,8 @@ impl PartitionTable {
         let old = self.remove(topic.id);
         let mut places = old.map_or_else(Vec::new, |old| Arc::unwrap_or_clone(old).places);
         let new = places.len() as u32..topic.partitions;
-        places.extend(
-            new.map(|partition| match image.core_slot(topic, partition) {
-                Some(slot) => Place::Slot(slot),
-                None => Place::OtherNode,
-            }),
-        );
+        let slots = new.map(image.core_slots(topic));
+        places.extend(slots.map(|slot| slot.map_or(Place::OtherNode, Place::Slot)));
         for (partition, place) in changed {
             places[partition as usize] = place;
         }

@@ -1,107 +1,221 @@
-//! An ordered map of partitions that keeps each topic in one array, so that a wide topic is cheap to
-//! create, walk and delete.
+//! An ordered map of partitions that keeps each topic in one array. Partitions that are created together
+//! share their values until one changes, so a wide topic is cheap to create, configure and delete.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::Range;
 
-use highwater_base::{PartitionIndex, TopicId};
+use highwater_base::{LookupMap, PartitionIndex, TopicId};
 use highwater_consensus::Partition;
 
-/// A value for each of some partitions.
-#[derive(Clone, Debug)]
+/// A core slot and a value for each of some partitions.
+#[derive(Clone)]
 pub(super) struct PartitionMap<T> {
-    /// The rows of a topic are sorted by index.
-    topics: BTreeMap<TopicId, Vec<(PartitionIndex, T)>>,
+    topics: LookupMap<TopicId, TopicRows<T>>,
+    /// The keys of `topics`.
+    order: BTreeSet<TopicId>,
     count: usize,
+}
+
+/// The partitions of one topic.
+#[derive(Clone)]
+pub(super) struct TopicRows<T> {
+    /// Sorted by index.
+    rows: Vec<Row>,
+    values: Vec<Shared<T>>,
+}
+
+/// One of several partitions of a topic.
+#[derive(Clone, Copy, Debug)]
+pub struct Row {
+    pub index: PartitionIndex,
+    /// Selects its core on each node: see [`crate::core_of_slot`].
+    pub core_slot: u32,
+    /// The position of its value in the list that accompanies the rows.
+    pub value: u32,
+}
+
+#[derive(Clone)]
+struct Shared<T> {
+    /// The number of rows that refer to it.
+    users: usize,
+    /// Boxed, so that a growing list copies little.
+    value: Box<T>,
+}
+
+impl<T> TopicRows<T> {
+    /// As a binary search, which only a topic with gaps needs.
+    fn find(&self, index: PartitionIndex) -> Result<usize, usize> {
+        let (rows, at) = (&self.rows, index.0 as usize);
+        if rows.get(at).is_some_and(|row| row.index == index) {
+            Ok(at)
+        } else if rows.last().is_none_or(|row| row.index < index) {
+            Err(rows.len())
+        } else {
+            rows.binary_search_by_key(&index, |row| row.index)
+        }
+    }
+
+    fn entry(&self, row: &Row) -> (u32, &T) {
+        (row.core_slot, &self.values[row.value as usize].value)
+    }
+
+    /// The core slot and the value of a partition.
+    pub fn get(&self, index: PartitionIndex) -> Option<(u32, &T)> {
+        self.find(index).ok().map(|at| self.entry(&self.rows[at]))
+    }
+
+    pub fn core_slots(&self) -> impl Iterator<Item = u32> {
+        self.rows.iter().map(|row| row.core_slot)
+    }
+
+    /// Each value, and how many partitions have it.
+    pub fn into_values(self) -> impl Iterator<Item = (Box<T>, usize)> {
+        self.values.into_iter().map(|it| (it.value, it.users))
+    }
+}
+
+impl<T: Clone> TopicRows<T> {
+    /// The value of the row at this position, which gets a copy if others have it too.
+    fn unshare(&mut self, at: usize) -> &mut T {
+        let row = &mut self.rows[at];
+        let shared = &mut self.values[row.value as usize];
+        if shared.users > 1 {
+            shared.users -= 1;
+            let value = shared.value.clone();
+            row.value = self.values.len() as u32;
+            self.values.push(Shared { users: 1, value });
+        }
+        &mut self.values[row.value as usize].value
+    }
 }
 
 impl<T> Default for PartitionMap<T> {
     fn default() -> PartitionMap<T> {
         PartitionMap {
-            topics: BTreeMap::new(),
+            topics: LookupMap::default(),
+            order: BTreeSet::new(),
             count: 0,
         }
     }
 }
 
-/// As a binary search, which only a topic with gaps needs.
-fn find<T>(rows: &[(PartitionIndex, T)], index: PartitionIndex) -> Result<usize, usize> {
-    let at = index.0 as usize;
-    if rows.get(at).is_some_and(|row| row.0 == index) {
-        Ok(at)
-    } else if rows.last().is_none_or(|row| row.0 < index) {
-        Err(rows.len())
-    } else {
-        rows.binary_search_by_key(&index, |row| row.0)
+/// Equal maps look the same, whatever they share.
+impl<T: Clone + fmt::Debug> fmt::Debug for PartitionMap<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_map().entries(self.iter()).finish()
     }
 }
 
-impl<T> PartitionMap<T> {
+impl<T: Clone> PartitionMap<T> {
     pub fn count(&self) -> usize {
         self.count
     }
 
-    pub fn get(&self, (topic, index): Partition) -> Option<&T> {
-        let rows = self.topics.get(&topic)?;
-        find(rows, index).ok().map(|at| &rows[at].1)
+    pub fn topic(&self, topic: TopicId) -> Option<&TopicRows<T>> {
+        self.topics.get(&topic)
+    }
+
+    pub fn get(&self, (topic, index): Partition) -> Option<(u32, &T)> {
+        self.topic(topic)?.get(index)
     }
 
     pub fn get_mut(&mut self, (topic, index): Partition) -> Option<&mut T> {
-        let rows = self.topics.get_mut(&topic)?;
-        find(rows, index).ok().map(|at| &mut rows[at].1)
+        let topic = self.topics.get_mut(&topic)?;
+        topic.find(index).ok().map(|at| topic.unshare(at))
     }
 
-    pub fn reserve(&mut self, topic: TopicId, count: usize) {
-        self.topics.entry(topic).or_default().reserve_exact(count);
-    }
-
-    /// Panics if the map has the partition.
-    pub fn insert(&mut self, partition: Partition, value: T) {
-        let rows = self.topics.entry(partition.0).or_default();
-        let Err(at) = find(rows, partition.1) else {
-            panic!("{partition:?} is created once");
-        };
-        rows.insert(at, (partition.1, value));
-        self.count += 1;
-    }
-
-    pub fn remove_topic(&mut self, topic: TopicId) -> Vec<(PartitionIndex, T)> {
-        let rows = self.topics.remove(&topic).unwrap_or_default();
-        self.count -= rows.len();
-        rows
-    }
-
-    pub fn of_topic_mut(
+    /// Returns each of the values, and how many of the rows have it. Panics if the map has one of them.
+    pub fn insert(
         &mut self,
-        topic: TopicId,
-    ) -> impl Iterator<Item = (PartitionIndex, &mut T)> {
-        let rows = self.topics.get_mut(&topic).into_iter().flatten();
-        rows.map(|(index, value)| (*index, value))
+        id: TopicId,
+        rows: &[Row],
+        values: impl Iterator<Item = T>,
+    ) -> impl Iterator<Item = (&T, usize)> {
+        self.count += rows.len();
+        self.order.insert(id);
+        let topic = self.topics.entry(id).or_insert_with(|| TopicRows {
+            rows: Vec::new(),
+            values: Vec::new(),
+        });
+
+        let first = topic.values.len();
+        let unused = values.map(Box::new).map(|value| Shared { users: 0, value });
+        topic.values.extend(unused);
+        topic.rows.reserve(rows.len());
+        for row in rows {
+            let Err(at) = topic.find(row.index) else {
+                panic!("{:?} is created once", (id, row.index));
+            };
+            let value = first as u32 + row.value;
+            topic.values[value as usize].users += 1;
+            topic.rows.insert(at, Row { value, ..*row });
+        }
+        topic.values[first..]
+            .iter()
+            .map(|it| (&*it.value, it.users))
+    }
+
+    pub fn remove_topic(&mut self, id: TopicId) -> Option<TopicRows<T>> {
+        let topic = self.topics.remove(&id)?;
+        self.order.remove(&id);
+        self.count -= topic.rows.len();
+        Some(topic)
+    }
+
+    /// Changes some partitions of a topic alike. If those are all, their values stay shared.
+    pub fn change_range(&mut self, id: TopicId, partitions: Range<u32>, change: impl Fn(&mut T)) {
+        let Some(topic) = self.topics.get_mut(&id) else {
+            return;
+        };
+        let is_meant = |row: &Row| partitions.contains(&(row.index.0 as u32));
+        if topic.rows.iter().all(is_meant) {
+            return topic.values.iter_mut().for_each(|it| change(&mut it.value));
+        }
+
+        for at in 0..topic.rows.len() {
+            if is_meant(&topic.rows[at]) {
+                change(topic.unshare(at));
+            }
+        }
     }
 
     /// The entries from `first` on, in order.
-    pub fn iter_from(&self, first: Partition) -> impl Iterator<Item = (Partition, &T)> {
-        self.topics.range(first.0..).flat_map(move |(topic, rows)| {
-            let skipped = match *topic == first.0 {
-                true => find(rows, first.1).unwrap_or_else(|at| at),
+    pub fn iter_from(&self, first: Partition) -> impl Iterator<Item = (Partition, (u32, &T))> {
+        self.order.range(first.0..).flat_map(move |id| {
+            let topic = &self.topics[id];
+            let skipped = match *id == first.0 {
+                true => topic.find(first.1).unwrap_or_else(|at| at),
                 false => 0,
             };
-            rows[skipped..]
-                .iter()
-                .map(|(index, value)| ((*topic, *index), value))
+            let rows = topic.rows[skipped..].iter();
+            rows.map(move |row| ((*id, row.index), topic.entry(row)))
         })
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (Partition, &T)> {
+    pub fn iter(&self) -> impl Iterator<Item = (Partition, (u32, &T))> {
         self.iter_from((TopicId::ZERO, PartitionIndex(i32::MIN)))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
+
+    const SLOT: u32 = 7;
 
     fn partition((topic, index): (u8, i32)) -> Partition {
         (TopicId([topic; 16]), PartitionIndex(index))
+    }
+
+    fn row(index: i32, value: u32) -> Row {
+        Row {
+            index: PartitionIndex(index),
+            core_slot: SLOT,
+            value,
+        }
     }
 
     #[test]
@@ -118,7 +232,11 @@ mod tests {
         ];
         let (mut map, mut model) = (PartitionMap::default(), BTreeMap::new());
         for key in keys {
-            map.insert(partition(key), key);
+            let rows = [row(key.1, 0)];
+            assert!(
+                map.insert(partition(key).0, &rows, [key].into_iter())
+                    .eq([(&key, 1)])
+            );
             model.insert(partition(key), key);
         }
         map.remove_topic(TopicId([3; 16]));
@@ -126,9 +244,31 @@ mod tests {
 
         assert_eq!([map.count(), map.iter().count()], [model.len(); 2]);
         for key in (0..6).flat_map(|topic| (-2..7).map(move |index| partition((topic, index)))) {
-            assert_eq!(map.get(key), model.get(&key));
-            let expected = model.range(key..).map(|(key, value)| (*key, value));
+            assert_eq!(map.get(key), model.get(&key).map(|it| (SLOT, it)));
+            let expected = model.range(key..).map(|(key, value)| (*key, (SLOT, value)));
             assert!(map.iter_from(key).eq(expected), "from {key:?}");
         }
+    }
+
+    #[test]
+    fn a_change_spares_the_partitions_that_shared_the_value() {
+        let (mut map, topic) = (PartitionMap::default(), TopicId([1; 16]));
+        let rows = [row(0, 0), row(1, 1), row(2, 0), row(3, 1), row(4, 0)];
+        assert!(
+            map.insert(topic, &rows, [100, 200].into_iter())
+                .eq([(&100, 3), (&200, 2)])
+        );
+
+        *map.get_mut(partition((1, 1))).unwrap() += 1;
+        map.change_range(topic, 2..4, |it| *it += 2);
+        map.change_range(topic, 0..5, |it| *it += 10);
+
+        let values = Vec::from_iter(map.iter().map(|(_, (_, value))| *value));
+        assert_eq!(values, [110, 211, 112, 212, 110]);
+        let removed = map.remove_topic(topic).unwrap().into_values();
+        assert_eq!(
+            Vec::from_iter(removed.map(|(_, users)| users)),
+            [2, 1, 1, 1]
+        );
     }
 }

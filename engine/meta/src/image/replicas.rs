@@ -1,14 +1,25 @@
 //! The part of the fold that only a cluster has: where partitions are, who leads them, and what their
 //! topics want of their quorums.
 
+use std::collections::BTreeMap;
+
 use highwater_base::{Epoch, NodeId, PartitionIndex, TopicId};
-use highwater_consensus::{Partition, Quorum};
-use highwater_membership::{Change, Cluster, Record};
+use highwater_consensus::Quorum;
+use highwater_membership::{Change, Cluster, PartitionRow, Record};
 
 use super::{Effect, Image, Topic};
 use crate::record::{MetadataRecord, PlacedPartition, Voters, quorum_of};
 
 impl Image {
+    /// [`Image::core_slot`] for many partitions of a topic.
+    pub fn core_slots(&self, topic: &Topic) -> impl Fn(u32) -> Option<u32> {
+        let placement = self.cluster.placements(topic.id);
+        move |partition| match placement(PartitionIndex(partition as i32)) {
+            None => Some(topic.core_slot_base.wrapping_add(partition)),
+            Some((slot, it)) => it.has_replica(NodeId(self.node_id)).then_some(slot),
+        }
+    }
+
     /// Partitions get their places, or from a snapshot what has become of those.
     pub(super) fn place_all(&mut self, record: &MetadataRecord) -> Effect {
         match record {
@@ -17,13 +28,7 @@ impl Image {
                 first,
                 min_insync,
                 partitions,
-            } => {
-                self.cluster.reserve(TopicId(*topic_id), partitions.len());
-                for (index, placed) in (*first..).zip(partitions) {
-                    let partition = (TopicId(*topic_id), PartitionIndex(index as i32));
-                    self.place(partition, placed, *min_insync as usize);
-                }
-            }
+            } => self.place(TopicId(*topic_id), *first, partitions, *min_insync as usize),
             MetadataRecord::VotersAre(known) => self.restore_voters(known),
             MetadataRecord::UncleanEpoch {
                 topic_id,
@@ -58,16 +63,36 @@ impl Image {
         self.cluster.restore(partition, voters, nodes);
     }
 
-    /// A new partition has its replicas here. The preferred one leads it first, where its node has ever
+    /// New partitions have their replicas here. The preferred one leads first, where its node has ever
     /// joined.
-    fn place(&mut self, partition: Partition, placed: &PlacedPartition, min_insync: usize) {
-        let voters: Vec<NodeId> = placed.nodes.iter().copied().map(NodeId).collect();
-        if let Some(preferred) = voters.first() {
-            let leader = self.cluster.incarnation(*preferred);
-            let quorum = Quorum::new(voters, min_insync.min(placed.nodes.len()));
-            let placement = (placed.core_slot, quorum);
-            self.cluster.create(partition, placement, leader);
+    fn place(
+        &mut self,
+        topic: TopicId,
+        first: u32,
+        partitions: &[PlacedPartition],
+        min_insync: usize,
+    ) {
+        let mut rows = Vec::with_capacity(partitions.len());
+        let (mut values, mut by_nodes) = (Vec::new(), BTreeMap::new());
+        for (index, placed) in (first..).zip(partitions) {
+            let nodes = &placed.nodes[..];
+            let Some(preferred) = nodes.first() else {
+                continue;
+            };
+
+            let value = *by_nodes.entry(nodes).or_insert_with(|| {
+                let voters = nodes.iter().copied().map(NodeId).collect();
+                let quorum = Quorum::new(voters, min_insync.min(nodes.len()));
+                values.push((quorum, self.cluster.incarnation(NodeId(*preferred))));
+                values.len() as u32 - 1
+            });
+            rows.push(PartitionRow {
+                index: PartitionIndex(index as i32),
+                core_slot: placed.core_slot,
+                value,
+            });
         }
+        self.cluster.create_all(topic, &rows, values);
     }
 
     pub(super) fn apply_of_cluster(&mut self, offset: u64, record: &MetadataRecord) -> Effect {

@@ -30,6 +30,8 @@ impl Image {
 
     /// Every topic's configuration starts from the new defaults.
     pub(super) fn apply_defaults(&mut self) {
+        let of_quorums = |it: &TopicConfig| (it.min_insync(), it.allows_unclean());
+        let former = of_quorums(&self.defaults);
         self.settings_version += 1;
         self.defaults = self
             .dynamic
@@ -48,7 +50,9 @@ impl Image {
         for (topic, config) in self.topics.values_mut().zip(configs) {
             topic.config = config;
         }
-        self.configure_all_quorums();
+        if of_quorums(&self.defaults) != former {
+            self.configure_all_quorums();
+        }
     }
 
     /// The configuration that a topic would have with other overrides.

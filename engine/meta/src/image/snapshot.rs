@@ -273,7 +273,7 @@ mod tests {
 
     fn records() -> Vec<MetadataRecord> {
         let placed = |nodes: &[i32], core_slot| PlacedPartition {
-            nodes: nodes.to_vec(),
+            nodes: nodes.iter().copied().collect(),
             core_slot,
         };
         let elected = Record::Elect {

@@ -79,7 +79,7 @@ fn partitions_go_round_the_cores() {
 fn in_a_cluster_partitions_are_where_they_were_placed() {
     let mut image = Image::new(1, TopicConfig::default());
     let placed = |nodes: &[i32], core_slot| PlacedPartition {
-        nodes: nodes.to_vec(),
+        nodes: nodes.iter().copied().collect(),
         core_slot,
     };
     image.apply(&MetadataRecord::Replicas {
@@ -140,4 +140,35 @@ fn equal_overrides_share_a_configuration_except_with_an_internal_topic() {
     let [a, offsets, b] = names.map(|it| &image.topic_by_name(it).unwrap().config);
     assert!(Arc::ptr_eq(a, b));
     assert_eq!((a.retention_ms, offsets.retention_ms), (5, -1));
+}
+
+#[test]
+fn a_changed_default_reaches_the_quorums_of_all_partitions() {
+    let mut image = Image::new(1, TopicConfig::default());
+    let placed = PlacedPartition {
+        nodes: (1..=3).collect(),
+        core_slot: 0,
+    };
+    image.apply(&MetadataRecord::Replicas {
+        topic_id: [1; 16],
+        first: 0,
+        min_insync: 1,
+        partitions: vec![placed; 2],
+    });
+    image.apply(&topic(1, "a", 2, 0));
+
+    for (key, value, expected) in [
+        ("min.insync.replicas", "3", (3, false)),
+        ("log.retention.ms", "1", (1, false)),
+        ("unclean.leader.election.enable", "true", (1, true)),
+    ] {
+        let config = vec![(key.to_owned(), value.to_owned())];
+        image.apply(&MetadataRecord::BrokerConfig {
+            node_id: None,
+            config,
+        });
+        let targets = image.cluster.partitions().map(|(_, it)| &it.target);
+        let found = Vec::from_iter(targets.map(|it| (it.min_insync, it.allows_unclean)));
+        assert_eq!(found, [expected; 2], "{key}");
+    }
 }

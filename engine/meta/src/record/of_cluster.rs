@@ -5,13 +5,13 @@ use highwater_consensus::{Incarnation, Partition, Quorum};
 use highwater_membership::{Record, Registration};
 use rkyv::{Archive, Deserialize, Serialize};
 
-use super::MetadataRecord;
+use super::{MetadataRecord, NodeList};
 
 /// The replicas of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct PlacedPartition {
     /// Their nodes, the preferred leader first.
-    pub nodes: Vec<i32>,
+    pub nodes: NodeList,
     /// On each of them the partition belongs to the core with this number, modulo their count.
     pub core_slot: u32,
 }

@@ -325,7 +325,7 @@ fn cluster_record(record: &MetadataRecord) -> Value {
             partitions,
         } => {
             let placed = partitions.iter();
-            let placed = placed.map(|it| json!({ "nodes": it.nodes, "core_slot": it.core_slot }));
+            let placed = placed.map(|it| json!({ "nodes": *it.nodes, "core_slot": it.core_slot }));
             json!({
                 "kind": "replicas",
                 "topic_id": id(topic_id),

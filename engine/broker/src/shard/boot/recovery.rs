@@ -268,7 +268,7 @@ mod tests {
             })
         };
         let placed = [[2, 1, 3], [2, 3, 4]].map(|nodes| PlacedPartition {
-            nodes: nodes.to_vec(),
+            nodes: nodes.iter().copied().collect(),
             core_slot: 0,
         });
         let mut records: Vec<MetadataRecord> = (1..=4).map(register).collect();

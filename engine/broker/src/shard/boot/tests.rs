@@ -154,7 +154,7 @@ fn what_has_left_this_node_goes_to_quarantine_and_the_rest_stays() {
         disk.write_whole(&path, b"x").expect("written");
     }
     let placed = |nodes: &[i32]| PlacedPartition {
-        nodes: nodes.to_vec(),
+        nodes: nodes.iter().copied().collect(),
         core_slot: 0,
     };
     let here_only = |own: &[usize]| {
