@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from kit import commands, machine, operations
+from kit import commands, machine, messages, operations
 from kit.checks import running
 from kit.cluster import Cluster, loopback_places
 from tail import many_topics
@@ -15,8 +15,10 @@ from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, check, turn_meter
 pytestmark = MARKS
 # The balancer surveys 20,000 partitions within this time of a change.
 SURVEY_SECONDS = 3
+FAILOVER_SECONDS = 6
 # These miss TURN_MS_MAX: in a cluster the image changes every affected partition in one turn.
 WIDE_IMAGE_MS_MAX, DEFAULT_IMAGE_MS_MAX = 15, 5
+FAILOVER_MS_MAX = 15
 
 
 @pytest.fixture
@@ -30,14 +32,21 @@ def node(args):
 
 
 @pytest.fixture
-def member(args):
-    """The same for a node of a cluster. The turns of all three nodes count."""
+def cluster(args):
+    """Three nodes, and a meter for the turns of all of them."""
     with turn_meter(args.binary) as meter, machine.directory("turns") as directory:
         places = loopback_places(machine.free_ports())
         for place in places:
             place.prefix = ("env", *map("=".join, meter.environment.items()))
         with Cluster(args.binary, directory, sets=["balancer_delay_ms=1000"], places=places) as it:
-            yield it[1], partial(meter.longest_ms, it[1])
+            yield it, meter
+
+
+@pytest.fixture
+def member(cluster):
+    """As `node`, in a cluster."""
+    nodes, meter = cluster
+    return nodes[1], partial(meter.longest_ms, nodes[1])
 
 
 @pytest.mark.parametrize(
@@ -151,6 +160,24 @@ def test_the_logs_of_a_wide_topic_change_in_slices_in_a_cluster(member):
         found = change_wide_topics(connection, longest_ms)
     assert 0 < found["configure"] <= TURN_MS_MAX
     check(max(found.values()), WIDE_IMAGE_MS_MAX)
+
+
+def test_a_failover_runs_in_slices(cluster):
+    nodes, meter = cluster
+    with nodes[1].connect() as connection:
+        many_topics.create(connection, 2000)
+        time.sleep(SURVEY_SECONDS)
+
+        # A node that returns leads nothing, so there is only one attempt.
+        meter.longest_ns.value = 0
+        nodes[3].kill()
+        time.sleep(FAILOVER_SECONDS)
+        found = meter.longest_ns.value / 1e6
+
+        metadata = messages.call(connection, "Metadata", 4, topics=None)
+    nodes.start_again([3])
+    assert set(messages.values(metadata, "leader_id")) == {1, 2}
+    check(found, FAILOVER_MS_MAX)
 
 
 def test_metrics_of_many_topics_make_no_long_turn(node):
