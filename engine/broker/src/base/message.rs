@@ -93,6 +93,8 @@ pub enum Message {
     ),
     /// From this same core: batches wait to be decompressed, so it takes another turn.
     Unpack,
+    /// From this same core: the next slice of the calls that are due may be sent.
+    CallSlice,
     /// From this same core: the next slice of a long response may be encoded.
     LongResponse,
     /// From this same core: the replies to the queries of such a slice.

@@ -24,9 +24,6 @@ use crate::policies::guards::calls::{Caller, Purpose, destination};
 use crate::policies::guards::inquiries;
 use crate::policies::guards::inquiries::Asked;
 
-/// Calls sent in one turn; a mailbox holds fewer messages than a transaction has partitions.
-const CALLS_PER_TURN_MAX: usize = 128;
-
 #[inline]
 pub fn end_turn(cx: &mut Context<'_>) {
     if cx.policies.guards.calls.deadline_ns().is_some() {
@@ -37,10 +34,10 @@ pub fn end_turn(cx: &mut Context<'_>) {
 #[cold]
 fn send(cx: &mut Context<'_>) {
     let now = cx.now;
-    for _ in 0..CALLS_PER_TURN_MAX {
+    for _ in 0..cx.policies.guards.calls.slice_calls {
         let image = &cx.core.image;
         match cx.policies.guards.calls.next_due(now) {
-            None => break,
+            None => return,
             Some((
                 ticket,
                 _,
@@ -62,6 +59,7 @@ fn send(cx: &mut Context<'_>) {
             Some((ticket, ..)) => cx.policies.guards.calls.send(cx.core, now, ticket, cx.out),
         }
     }
+    cx.policies.guards.calls.pause(cx.core.id, now, cx.out);
 }
 
 fn reply(cx: &mut HostContext<'_>, caller: Caller, response: Response) {
@@ -279,6 +277,7 @@ mod tests {
 
     use super::*;
     use crate::test_shard::{OTHER_CORE, TOPIC, TestShard};
+    use crate::testing::TestNode;
 
     #[test]
     fn a_marker_for_another_leader_epoch_is_not_appended() {
@@ -304,6 +303,28 @@ mod tests {
             };
             test.step(|shard, now, out| receive(&mut shard.split(now, out).1, NodeId(1), envelope));
             assert_eq!(test.shard.store().log_end(log).0, end);
+        }
+    }
+
+    #[test]
+    fn calls_beyond_a_slice_wait_for_its_message_and_keep_their_order() {
+        let mut node = TestNode::new(1, &[("orders", 1)]);
+        let (now, shard) = (node.now, node.shard(0));
+        let topic = shard.core.topic_id_of("orders").unwrap();
+        shard.intercept_calls();
+        let calls = &mut shard.policies.guards.calls;
+        calls.slice_calls = 2;
+        let purpose = Purpose::Queue { until_ns: u64::MAX };
+        let tickets =
+            [(); 5].map(|()| calls.begin((topic, 0), Call::Opaque(Vec::new()), purpose.clone()));
+
+        for (sent, next) in [(2, Some(tickets[2])), (2, Some(tickets[4])), (1, None)] {
+            node.turn(0);
+            assert_eq!(node.shard(0).intercept_calls().len(), sent);
+
+            let calls = &node.shard(0).policies.guards.calls;
+            assert_eq!(calls.next_due(now).map(|it| it.0), next);
+            assert_eq!(calls.deadline_ns().is_none(), next.is_some());
         }
     }
 }

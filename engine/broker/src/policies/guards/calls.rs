@@ -22,6 +22,8 @@ use crate::core::calls::NodeCall;
 /// How long a call waits for its reply, and the longest pause after an error.
 const SILENCE_MS: u64 = 500;
 const BACKOFF_MS_MAX: u64 = 64;
+/// The calls of one slice. A mailbox holds no more, and so many markers take half a millisecond.
+const SLICE_CALLS: usize = 128;
 
 /// Where a reply goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +75,10 @@ pub struct Calls {
     /// Time and ticket.
     due: BTreeSet<(u64, u64)>,
     next_ticket: u64,
+    /// [`SLICE_CALLS`], or fewer in simulations.
+    pub slice_calls: usize,
+    /// A [`Message::CallSlice`] is under way, and no call leaves before it arrives.
+    is_paused: bool,
     /// In simulations: envelopes with their destinations, which the simulator delivers as it likes.
     pub intercepted: Option<Vec<(NodeId, Vec<u8>)>>,
 }
@@ -84,11 +90,13 @@ impl Calls {
             outstanding: BTreeMap::new(),
             due: BTreeSet::new(),
             next_ticket: seed / 2,
+            slice_calls: SLICE_CALLS,
+            is_paused: false,
             intercepted: None,
         }
     }
 
-    /// The call leaves at the end of the turn.
+    /// The call leaves at the end of the turn, or in a later slice if many are due.
     pub fn begin(&mut self, to: Address, call: Call, purpose: Purpose) -> u64 {
         self.next_ticket += 1;
         self.outstanding.insert(
@@ -114,11 +122,24 @@ impl Calls {
     }
 
     pub fn deadline_ns(&self) -> Option<u64> {
-        if self.due.is_empty() {
+        if self.due.is_empty() || self.is_paused {
             None
         } else {
             self.due.first().map(|it| it.0)
         }
+    }
+
+    /// A slice is full. The core serves its inputs before it sends the calls that are still due.
+    pub fn pause(&mut self, core: CoreId, now: Now, out: &mut Outbox<Message>) {
+        if self.next_due(now).is_some() {
+            self.is_paused = true;
+            out.continue_later(core, Message::CallSlice);
+        }
+    }
+
+    /// [`Message::CallSlice`] has arrived.
+    pub fn resume(&mut self) {
+        self.is_paused = false;
     }
 
     pub fn next_due(&self, now: Now) -> Option<(u64, Address, &Purpose)> {

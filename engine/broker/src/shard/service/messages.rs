@@ -38,6 +38,7 @@ impl Shard {
                 .produces
                 .append_for(core, policies, now, from, forward, out),
             Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
+            Message::CallSlice => policies.guards.calls.resume(),
             Message::Unpack => core.unpacking.is_scheduled = false,
             Message::LongResponse => self.split(now, out).1.step_long_response(),
             Message::SliceResponses(it) => self.long_responses.resume(core, it, out),

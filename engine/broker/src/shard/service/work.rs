@@ -25,7 +25,9 @@ pub(super) fn of_message(message: &Message) -> Work {
         | Message::Change { .. }
         | Message::ChangeDone { .. } => Work::Metadata,
         Message::Query { .. } | Message::QueryDone { .. } => Work::Queries,
-        Message::Coordinator(_) | Message::Queue(_) | Message::Call(..) => Work::Coordinators,
+        Message::Coordinator(_) | Message::Queue(_) | Message::Call(..) | Message::CallSlice => {
+            Work::Coordinators
+        }
         Message::Replicator(_) => Work::Replication,
         Message::Compact => Work::Compaction,
         Message::Tier
