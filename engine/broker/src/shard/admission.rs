@@ -19,6 +19,9 @@ use crate::shard::handlers::denial::is_denied;
 use crate::shard::handlers::handler_of;
 use crate::shard::{Owners, Shard};
 
+/// About 2,000 partitions. Wider fetches take a slice each, so that their times do not add up in one turn.
+const URGENT_FETCH_BYTES_MAX: usize = 64 << 10;
+
 /// Some APIs need a cluster version.
 pub(crate) fn is_offered(core: &Core, api: ApiKey) -> bool {
     Api::of(api)
@@ -38,7 +41,8 @@ pub(crate) fn has_small_response(frame: &[u8]) -> bool {
 /// those of a large group arrive together.
 pub(crate) fn is_urgent(frame: &[u8]) -> bool {
     match api_of(frame) {
-        Some(ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch) => true,
+        Some(ApiKey::Produce | ApiKey::ShareFetch) => true,
+        Some(ApiKey::Fetch) => frame.len() <= URGENT_FETCH_BYTES_MAX,
         Some(
             ApiKey::Heartbeat
             | ApiKey::ConsumerGroupHeartbeat

@@ -21,6 +21,16 @@ pub struct PartitionName {
     pub topic: Arc<str>,
 }
 
+impl PartitionName {
+    /// The names of a known topic share their memory, which saves comparing their bytes.
+    #[inline]
+    #[must_use]
+    pub fn has_topic_of(&self, other: &PartitionName) -> bool {
+        self.topic_id == other.topic_id
+            && (Arc::ptr_eq(&self.topic, &other.topic) || self.topic == other.topic)
+    }
+}
+
 /// From where, and how much, a client wants to read of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {

@@ -139,7 +139,7 @@ fn row_of(
 }
 
 fn is_same_topic(one: &FetchTarget, other: &FetchTarget) -> bool {
-    one.name.topic_id == other.name.topic_id && one.name.topic == other.name.topic
+    one.name.has_topic_of(&other.name)
 }
 
 /// The included targets from `from` on.

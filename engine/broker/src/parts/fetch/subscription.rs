@@ -139,11 +139,11 @@ impl Subscription {
 
     fn want(&mut self, target: &FetchTarget) -> u32 {
         let mut place = self.next_place;
-        if self
-            .partitions
-            .get(place as usize)
-            .is_none_or(|it| it.target.name != target.name)
-        {
+        let is_next = self.partitions.get(place as usize).is_some_and(|next| {
+            let name = &next.target.name;
+            name.partition == target.name.partition && name.has_topic_of(&target.name)
+        });
+        if !is_next {
             place = self
                 .places
                 .get(&target.name)

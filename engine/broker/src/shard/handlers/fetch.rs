@@ -26,6 +26,8 @@ use crate::policies::quotas::fetch_bytes_max;
 const TOPIC_ID_FROM: i16 = 13;
 /// First version with sessions.
 const SESSION_FROM: i16 = 7;
+/// The size of a topic without a name or partitions. A partition is larger.
+const ENTRY_BYTES_MIN: usize = 3;
 /// Longest time a fetch may wait, whatever it wants.
 const WAIT_MS_MAX: i32 = 60_000;
 /// What a partition weighs for steering: what will be read is not known yet, so that all weigh the same.
@@ -35,8 +37,8 @@ const PARTITIONS_COUNTED: u64 = 4;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(FetchRequest::parse)?;
-    // An entry takes more than a byte, so a usual request need not be walked for this.
-    if arrived.body().len() > REQUEST_ENTRIES_MAX {
+    // A usual request need not be walked for this.
+    if arrived.body().len() > REQUEST_ENTRIES_MAX * ENTRY_BYTES_MIN {
         check_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
     }
     let (core, fetches) = (&mut *cx.core, &mut *cx.fetches);
