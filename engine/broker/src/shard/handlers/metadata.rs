@@ -75,7 +75,7 @@ fn respond_held(cx: &mut Context<'_>, held: &HeldRequest) {
 
 fn respond(cx: &mut Context<'_>, request: &Request, decoded: &MetadataRequest<'_>) {
     // An isolated node closes the connection next, so its response cannot wait.
-    if sliced::is_long(&cx.core.image, named(request.version, decoded)) && !cx.core.is_isolated() {
+    if sliced::is_long(cx.core, named(request.version, decoded)) && !cx.core.is_isolated() {
         return sliced::begin(cx, request, decoded);
     }
     cx.core.respond(request, cx.out, |core, bytes| {
@@ -226,7 +226,9 @@ fn auto_creation(core: &Core, request: &Request, decoded: &MetadataRequest<'_>) 
     missing_topics(
         &core.image,
         topics.iter().filter(|it| {
-            it.name
+            // The table finds a name much faster than the image.
+            let unknown = it.name.filter(|name| core.table.by_name(name).is_none());
+            unknown
                 .is_some_and(|name| access.allows(Operation::Describe, ResourceType::Topic, name))
         }),
     )
@@ -243,13 +245,24 @@ fn permitted_rows<'a>(
     request: &Request,
     decoded: &MetadataRequest<'a>,
 ) -> Vec<TopicRow<'a>> {
-    let access = core.access(request);
     let named = named(request.version, decoded);
-    let check = |row: &TopicRow<'_>| {
+    let check = row_check(core, request, decoded, named.is_none());
+    topic_rows(&core.image, named, check)
+}
+
+/// The check of whether the client may see a row.
+fn row_check(
+    core: &Core,
+    request: &Request,
+    decoded: &MetadataRequest<'_>,
+    lists_all: bool,
+) -> impl Fn(&TopicRow<'_>) -> Result<(), ErrorCode> {
+    let access = core.access(request);
+    move |row| {
         let Some(name) = row.name.filter(|_| !mutant("A20")) else {
             return Ok(());
         };
-        if named.is_none() {
+        if lists_all {
             return access
                 .sees(ResourceType::Topic, name)
                 .then_some(())
@@ -260,8 +273,7 @@ fn permitted_rows<'a>(
             true => access.to_create(name).map(drop),
             false => Ok(()),
         }
-    };
-    topic_rows(&core.image, named, check)
+    }
 }
 
 /// What creates those of these topics that do not exist and may, each once, up to the bound of one change.
@@ -314,18 +326,7 @@ fn topic_rows<'a>(
     let mut answered = BTreeSet::new();
     named
         .iter()
-        .map(|requested| {
-            let (row, id) = (TopicRow::of(image, &requested), requested.topic_id);
-            match check(&row) {
-                Ok(()) => row,
-                Err(error) => TopicRow {
-                    error,
-                    name: requested.name.filter(|_| id.is_zero()),
-                    id,
-                    topic: None,
-                },
-            }
-        })
+        .map(|requested| TopicRow::checked(image, &requested, &check))
         .filter(|row| answered.insert((row.id, row.name)))
         .collect()
 }
@@ -358,6 +359,24 @@ impl<'a> TopicRow<'a> {
                 error,
                 name: named,
                 id: requested.topic_id,
+                topic: None,
+            },
+        }
+    }
+
+    /// The row of a denied topic only repeats the request.
+    fn checked(
+        image: &'a Image,
+        requested: &MetadataRequestTopic<'a>,
+        check: impl Fn(&TopicRow<'_>) -> Result<(), ErrorCode>,
+    ) -> TopicRow<'a> {
+        let (row, id) = (TopicRow::of(image, requested), requested.topic_id);
+        match check(&row) {
+            Ok(()) => row,
+            Err(error) => TopicRow {
+                error,
+                name: requested.name.filter(|_| id.is_zero()),
+                id,
                 topic: None,
             },
         }

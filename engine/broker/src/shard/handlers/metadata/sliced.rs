@@ -1,17 +1,20 @@
-//! A Metadata response with many partitions. Its topics are chosen and authorized when it begins.
+//! A Metadata response with many partitions. The list of all topics is chosen and authorized when it
+//! begins, and named topics a few at a time.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use highwater_base::{ErrorCode, TopicId};
 use highwater_meta::{Image, Topic};
+use highwater_wire::array::UnreadArray;
 use highwater_wire::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic,
 };
 use highwater_wire::{Array, EncodeError};
 
 use super::{
-    TopicRow, encode_around, named, partition_row, permitted_rows, topic_response, with_topics,
+    TopicRow, encode_around, named, partition_row, permitted_rows, row_check, topic_response,
+    with_topics,
 };
 use crate::base::message::QueryResult;
 use crate::base::request::Request;
@@ -22,6 +25,8 @@ use crate::parts::long_responses::{Rows, Slice, encode_row};
 
 /// A slice ends with the topic that reaches so many topics and partitions. A wider topic is divided.
 const SLICE_ENTRIES: usize = 1024;
+/// The named topics that one slice looks up.
+const SLICE_NAMES: usize = 128;
 /// The memory of a topic, and of a partition with three replicas.
 const TOPIC_BYTES: usize = 128;
 const PARTITION_BYTES: usize = 48;
@@ -36,6 +41,10 @@ struct ChosenTopic {
 
 struct ChosenTopics {
     topics: VecDeque<ChosenTopic>,
+    /// The named topics that follow `topics`.
+    unread: UnreadArray,
+    /// The named topics that have been chosen. Each has one row, however often it is named.
+    seen: BTreeSet<(TopicId, Option<Arc<str>>)>,
     /// The request without its topics.
     options: MetadataRequest<'static>,
     lists_all: bool,
@@ -47,31 +56,54 @@ fn entries_of(row: &TopicRow<'_>) -> usize {
     1 + row.topic.map_or(0, |it| it.partitions as usize)
 }
 
-pub(super) fn is_long(image: &Image, named: Option<Array<'_, MetadataRequestTopic<'_>>>) -> bool {
-    let all_entries = image.topic_count() + image.partition_count();
-    all_entries > SLICE_ENTRIES
+/// An estimate from the table, which finds a name much faster than the image.
+fn expected_entries(core: &Core, requested: MetadataRequestTopic<'_>) -> usize {
+    let topic = match requested.name.filter(|_| requested.topic_id.is_zero()) {
+        Some(name) => core.table.by_name(name),
+        None => core.table.by_id(requested.topic_id),
+    };
+    1 + topic.map_or(0, |it| it.partitions() as usize)
+}
+
+fn all_entries(image: &Image) -> usize {
+    image.topic_count() + image.partition_count()
+}
+
+pub(super) fn is_long(core: &Core, named: Option<Array<'_, MetadataRequestTopic<'_>>>) -> bool {
+    all_entries(&core.image) > SLICE_ENTRIES
         && named.is_none_or(|named| {
-            let entries = named.iter().map(|it| entries_of(&TopicRow::of(image, &it)));
-            entries.take(SLICE_ENTRIES + 1).sum::<usize>() > SLICE_ENTRIES
+            let entries = named.iter().map(|it| expected_entries(core, it));
+            named.len() > SLICE_ENTRIES || entries.sum::<usize>() > SLICE_ENTRIES
         })
 }
 
 pub(super) fn begin(cx: &mut Context<'_>, request: &Request, decoded: &MetadataRequest<'_>) {
-    let rows = permitted_rows(cx.core, request, decoded);
-    let topics: VecDeque<_> = rows.iter().map(ChosenTopic::of).collect();
-    let bytes = topics
-        .iter()
-        .map(|it| TOPIC_BYTES + it.entries * PARTITION_BYTES)
-        .sum();
+    let named = named(request.version, decoded);
+    let unread = UnreadArray::of(named.unwrap_or_default());
+    let mut topics = VecDeque::new();
+    let entries: usize = if let Some(named) = named {
+        named.iter().map(|it| expected_entries(cx.core, it)).sum()
+    } else {
+        let rows = permitted_rows(cx.core, request, decoded);
+        topics.extend(rows.iter().map(ChosenTopic::of));
+        rows.iter().map(entries_of).sum()
+    };
+    // A name is kept in `unread` and in `seen`.
+    let bytes = 2 * unread.bytes()
+        + (topics.len() + unread.len()) * TOPIC_BYTES
+        + entries.min(all_entries(&cx.core.image)) * PARTITION_BYTES;
 
     let chosen = ChosenTopics {
         topics,
+        unread,
+        seen: BTreeSet::new(),
         options: MetadataRequest {
             include_cluster_authorized_operations: decoded.include_cluster_authorized_operations,
             include_topic_authorized_operations: decoded.include_topic_authorized_operations,
+            allow_auto_topic_creation: decoded.allow_auto_topic_creation,
             ..MetadataRequest::default()
         },
-        lists_all: named(request.version, decoded).is_none(),
+        lists_all: named.is_none(),
         partitions: Slice::default(),
     };
     cx.long_responses
@@ -110,6 +142,19 @@ impl ChosenTopic {
 }
 
 impl ChosenTopics {
+    fn choose_named(&mut self, core: &Core, request: &Request) {
+        let check = row_check(core, request, &self.options, self.lists_all);
+        for _ in 0..SLICE_NAMES {
+            let Some(requested) = self.unread.pop() else {
+                break;
+            };
+            let topic = ChosenTopic::of(&TopicRow::checked(&core.image, &requested, &check));
+            if self.seen.insert((topic.id, topic.name.clone())) {
+                self.topics.push_back(topic);
+            }
+        }
+    }
+
     /// Encodes the next partitions of the first topic. The slice has its row after the last of them.
     fn encode_wide(
         &mut self,
@@ -153,6 +198,10 @@ impl Rows for ChosenTopics {
         request: &Request,
         _: &[QueryResult],
     ) -> Result<Slice, EncodeError> {
+        if self.topics.is_empty() {
+            self.choose_named(core, request);
+        }
+
         if let Some(first) = self.topics.front().filter(|it| it.is_wide())
             && let Some(topic) = core.image.topic(first.id)
         {
@@ -182,7 +231,7 @@ impl Rows for ChosenTopics {
     }
 
     fn is_empty(&self) -> bool {
-        self.topics.is_empty()
+        self.topics.is_empty() && self.unread.is_empty()
     }
 
     fn encode_blank(
