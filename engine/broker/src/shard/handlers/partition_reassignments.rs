@@ -3,6 +3,7 @@
 //!
 //! As in Kafka the answer says that the move is decided, not that it is over.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use highwater_meta::change::{Change, ChangeOutcome, Pinning, Reassignment};
@@ -93,6 +94,7 @@ fn encode_altered(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
 
 pub(super) fn handle_list(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListPartitionReassignmentsRequest::parse)?;
+    check_entries(decoded.topics.iter().map(Array::len))?;
     let request = arrived.request;
     cx.core.respond(&request, cx.out, |core, bytes| {
         encode_listed(core, request.version, &decoded, bytes)
@@ -109,12 +111,19 @@ fn encode_listed(
     decoded: &ListPartitionReassignmentsRequest<'_>,
     bytes: &mut Vec<u8>,
 ) -> Encoded {
+    // Mostly nothing moves, and then the request need not be sorted.
+    let by_name = LazyCell::new(|| {
+        let mut topics = Vec::from_iter(decoded.topics.unwrap_or_default());
+        topics.sort_unstable_by_key(|it| it.name);
+        topics
+    });
     let is_asked_for = |topic: &str, partition: i32| {
-        decoded.topics.is_none_or(|topics| {
-            let mut named = topics.iter().filter(|it| it.name == topic);
-            named.any(|it| it.partition_indexes.iter().any(|index| index == partition))
-        })
+        let first = by_name.partition_point(|it| it.name < topic);
+        let mentions = by_name[first..].iter().take_while(|it| it.name == topic);
+        let mut named = mentions.flat_map(|it| it.partition_indexes);
+        decoded.topics.is_none() || named.any(|it| it == partition)
     };
+
     let mut moving: BTreeMap<&str, Vec<Moving>> = BTreeMap::new();
     for topic in core.image.topics_by_name() {
         for partition in 0..topic.partitions {
