@@ -225,6 +225,29 @@ impl Acls {
             .filter(|it| filter.matches(it))
     }
 
+    /// The entries of each principal for each resource, in the order of [`Acls::matching`]. No list is
+    /// empty. With `first` they begin at the list that has this entry.
+    pub fn lists_from<'a>(&'a self, first: Option<&'a Acl>) -> impl Iterator<Item = &'a [Acl]> {
+        fn from<T>(key: Option<T>) -> (Bound<T>, Bound<T>) {
+            (
+                key.map_or(Bound::Unbounded, Bound::Included),
+                Bound::Unbounded,
+            )
+        }
+        let kind_of = |acl: &Acl| (acl.resource_type, acl.pattern_type);
+
+        let kinds = self.by_principal.range(from(first.map(kind_of)));
+        kinds.flat_map(move |(kind, principals)| {
+            let first = first.filter(|it| kind_of(it) == *kind);
+            let principals = principals.range::<str, _>(from(first.map(|it| &it.principal[..])));
+            principals.flat_map(move |(principal, names)| {
+                let first = first.filter(|it| it.principal == *principal);
+                let names = names.range::<str, _>(from(first.map(|it| &it.name[..])));
+                names.map(|it| &it.1[..])
+            })
+        })
+    }
+
     fn names(&self, principal: &str, kind: ResourceType, pattern: PatternType) -> Option<&ByName> {
         self.by_principal.get(&(kind, pattern))?.get(principal)
     }

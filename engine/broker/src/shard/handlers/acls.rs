@@ -1,5 +1,7 @@
 //! DescribeAcls, CreateAcls and DeleteAcls. Tagged fields of the first two list and change roles.
 
+mod sliced;
+
 use std::collections::BTreeMap;
 
 use highwater_base::ErrorCode;
@@ -52,19 +54,27 @@ pub(super) fn handle_describe(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(DescribeAclsRequest::parse)?;
+    let filter = filter_of(&decoded);
+    let is_long = !decoded.lists_roles && sliced::is_long(cx.core, &filter);
+    if is_long && checked(cx.core, filter.check()).is_ok() {
+        sliced::begin(cx, arrived, filter);
+        return Ok(());
+    }
+
     cx.core.respond(&arrived.request, cx.out, |core, bytes| {
-        encode_described(core, arrived.request.version, &decoded, bytes)
+        encode_described(
+            core,
+            arrived.request.version,
+            &filter,
+            decoded.lists_roles,
+            bytes,
+        )
     });
     Ok(())
 }
 
-fn encode_described(
-    core: &Core,
-    version: i16,
-    it: &DescribeAclsRequest<'_>,
-    bytes: &mut Vec<u8>,
-) -> Encoded {
-    let filter = AclFilter {
+fn filter_of(it: &DescribeAclsRequest<'_>) -> AclFilter {
+    AclFilter {
         codes: [
             it.resource_type_filter,
             it.pattern_type_filter,
@@ -73,7 +83,26 @@ fn encode_described(
         ],
         texts: [it.resource_name_filter, it.principal_filter, it.host_filter]
             .map(|it| it.map(String::from)),
-    };
+    }
+}
+
+fn description_of(acl: &Acl) -> AclDescription<'_> {
+    let [.., operation, permission_type] = acl.codes();
+    AclDescription {
+        principal: &acl.principal,
+        host: &acl.host,
+        operation,
+        permission_type,
+    }
+}
+
+fn encode_described(
+    core: &Core,
+    version: i16,
+    filter: &AclFilter,
+    lists_roles: bool,
+    bytes: &mut Vec<u8>,
+) -> Encoded {
     if let Err(error) = checked(core, filter.check()) {
         return DescribeAclsResponse {
             error_code: error.code.code(),
@@ -83,17 +112,12 @@ fn encode_described(
         .encode(version, bytes);
     }
     let mut by_resource = BTreeMap::<_, Vec<_>>::new();
-    for acl in core.image.security.acls.matching(&filter) {
-        let [resource_type, pattern_type, operation, permission_type] = acl.codes();
+    for acl in core.image.security.acls.matching(filter) {
+        let [resource_type, pattern_type, ..] = acl.codes();
         by_resource
             .entry((resource_type, &acl.name, pattern_type))
             .or_default()
-            .push(AclDescription {
-                principal: &acl.principal,
-                host: &acl.host,
-                operation,
-                permission_type,
-            });
+            .push(description_of(acl));
     }
     let resources = Vec::from_iter(by_resource.iter().map(
         |(&(resource_type, resource_name, pattern_type), acls)| DescribeAclsResource {
@@ -109,7 +133,7 @@ fn encode_described(
         .acls
         .roles
         .pairs()
-        .take_while(|_| it.lists_roles);
+        .take_while(|_| lists_roles);
     let memberships = Vec::from_iter(pairs.map(|(role, member)| RoleMember { role, member }));
     DescribeAclsResponse {
         memberships: Array::from(&memberships),

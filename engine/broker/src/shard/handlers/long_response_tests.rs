@@ -2,7 +2,10 @@
 
 use highwater_base::ErrorCode;
 use highwater_port::{ConnectionId, FrameVerdict};
+use highwater_security::acl::Acl;
+use highwater_security::authorizer::Mode;
 use highwater_wire::ApiKey;
+use highwater_wire::describe_acls::DescribeAclsRequest;
 use highwater_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
 };
@@ -384,4 +387,58 @@ fn long_metadata_that_creates_a_topic_takes_slices_too() {
     let (response, turns) = ask(["wide", "third"]);
     assert!(turns > short_turns + 2, "{turns} and {short_turns} turns");
     assert_eq!(widths(&response, 9), [("wide", WIDE), ("third", 1)]);
+}
+
+#[test]
+fn a_topic_that_is_named_in_two_slices_has_one_row() {
+    let (mut node, names) = node_with_topics();
+    let twice = [&names[..], &names].concat();
+    let mut ask = |names| call(&mut node, ApiKey::Metadata, 9, &metadata_of(Some(names), 9)).0;
+    assert!(ask(&twice) == ask(&names));
+}
+
+/// Literal and prefixed permissions of seven users, who share their topics.
+fn add_acls(node: &mut TestNode, numbers: std::ops::Range<usize>) {
+    let security = &mut node.shard(0).core.image.security;
+    security.mode = Mode::Audit;
+    security.acl_generation += 1;
+    for number in numbers {
+        let codes = [RESOURCE_TOPIC, 3 + (number % 2) as i8, 3, 3];
+        let (topic, user) = (format!("t{}", number / 4), format!("User:{}", number % 7));
+        let acl = Acl::from_parts(codes, [&topic, &user, "*"]).unwrap();
+        std::sync::Arc::make_mut(&mut security.acls).set(&acl, true);
+    }
+}
+
+#[test]
+fn long_acls_equal_those_of_one_step_even_if_they_change_between_slices() {
+    let (mut node, api) = (TestNode::new(1, &[]), ApiKey::DescribeAcls);
+    // A request that also lists the roles takes one step.
+    let [sliced, whole] = [false, true].map(|lists_roles| {
+        let any = DescribeAclsRequest {
+            resource_type_filter: 1,
+            resource_name_filter: None,
+            pattern_type_filter: 1,
+            principal_filter: None,
+            host_filter: None,
+            operation: 1,
+            permission_type: 1,
+            lists_roles,
+        };
+        let mut body = Vec::new();
+        any.encode(3, &mut body).unwrap();
+        body
+    });
+
+    add_acls(&mut node, 0..2000);
+    let (response, turns) = call(&mut node, api, 3, &sliced);
+    assert!(turns > 8, "{turns} turns");
+    assert!(response == call(&mut node, api, 3, &whole).0);
+
+    let client = node.connect(0);
+    node.request(0, client, api, 3, &sliced);
+    assert!((0..3).all(|_| node.turn(0)));
+    add_acls(&mut node, 2000..2100);
+    let (response, _) = await_response(&mut node, client, api, 3);
+    assert!(response == call(&mut node, api, 3, &whole).0);
 }

@@ -8,7 +8,6 @@ use highwater_meta::{Change, ChangeError, ChangeOutcome};
 use highwater_security::Secret;
 use highwater_security::scram::{Credential, Hash};
 use highwater_security::users::User;
-use highwater_wire::Array;
 use highwater_wire::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlteredUser,
     CredentialUpsertion,
@@ -17,11 +16,24 @@ use highwater_wire::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribedUser,
 };
+use highwater_wire::{Array, EncodeError};
 
 use super::{Context, Encoded, Handled, Owners, Respond};
-use crate::base::request::Arrived;
+use crate::base::message::QueryResult;
+use crate::base::request::{Arrived, Request};
 use crate::core::Core;
+use crate::parts::long_responses::{Rows, Slice};
 use crate::shard::handlers::{as_answer, check_entries};
+
+/// The users of one slice, and the size of a row.
+const SLICE_USERS: usize = 256;
+const ROW_BYTES: usize = 48;
+
+/// The rest of a listing of all users.
+struct UserRows {
+    /// `None` after the last slice.
+    from: Option<String>,
+}
 
 pub(super) fn handle_describe(
     cx: &mut Context<'_>,
@@ -30,10 +42,77 @@ pub(super) fn handle_describe(
 ) -> Handled {
     let decoded = arrived.decode(DescribeUserScramCredentialsRequest::parse)?;
     check_entries(decoded.users.iter().map(Array::len))?;
+    if decoded.users.is_none_or(|it| it.is_empty()) {
+        let rows = Box::new(UserRows {
+            from: Some(String::new()),
+        });
+        let bytes = cx.core.image.security.users.by_name.len() * ROW_BYTES;
+        cx.long_responses
+            .begin(cx.core, arrived.request, rows, bytes, cx.out);
+        return Ok(());
+    }
+
     cx.core.respond(&arrived.request, cx.out, |core, bytes| {
         encode_described(core, arrived.request.version, &decoded, bytes)
     });
     Ok(())
+}
+
+fn infos_of(credentials: &[Credential]) -> Vec<CredentialInfo> {
+    Hash::ALL
+        .iter()
+        .filter_map(|hash| credentials.iter().find(|it| it.hash == *hash))
+        .map(|it| CredentialInfo {
+            mechanism: it.hash as i8,
+            iterations: it.iterations as i32,
+        })
+        .collect()
+}
+
+impl Rows for UserRows {
+    fn encode_slice(
+        &mut self,
+        core: &Core,
+        request: &Request,
+        _: &[QueryResult],
+    ) -> Result<Slice, EncodeError> {
+        let from = self.from.take().expect("no slice follows the last");
+        let mut rest = core.image.security.users.by_name.range(from..);
+
+        let mut slice = Slice::default();
+        for (user, credentials) in rest.by_ref().take(SLICE_USERS) {
+            let infos = infos_of(credentials);
+            let row = DescribedUser {
+                user,
+                error_code: ErrorCode::None.code(),
+                error_message: None,
+                credential_infos: Array::from(&infos),
+            };
+            slice.push(request, &row)?;
+        }
+
+        self.from = rest.next().map(|it| it.0.clone());
+        Ok(slice)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.from.is_none()
+    }
+
+    fn encode_blank(
+        &self,
+        _: &Core,
+        request: &Request,
+        count: usize,
+        bytes: &mut Vec<u8>,
+    ) -> Encoded {
+        let results = vec![DescribedUser::default(); count];
+        let response = DescribeUserScramCredentialsResponse {
+            results: Array::from(&results),
+            ..Default::default()
+        };
+        response.encode(request.version, bytes)
+    }
 }
 
 fn encode_described(
@@ -46,26 +125,13 @@ fn encode_described(
     for user in decoded.users.unwrap_or_default() {
         is_repeated.insert(user.name, is_repeated.contains_key(user.name));
     }
-    if is_repeated.is_empty() {
-        is_repeated.extend(users.keys().map(|name| (&name[..], false)));
-    }
-    let rows = Vec::from_iter(is_repeated.iter().map(|(name, is_repeated)| {
-        match users.get(*name) {
+    let rows = Vec::from_iter(is_repeated.iter().map(
+        |(name, is_repeated)| match users.get(*name) {
             _ if *is_repeated => (ErrorCode::DuplicateResource, Vec::new()),
             None => (ErrorCode::ResourceNotFound, Vec::new()),
-            Some(all) => (
-                ErrorCode::None,
-                Hash::ALL
-                    .iter()
-                    .filter_map(|hash| all.iter().find(|it| it.hash == *hash))
-                    .map(|it| CredentialInfo {
-                        mechanism: it.hash as i8,
-                        iterations: it.iterations as i32,
-                    })
-                    .collect(),
-            ),
-        }
-    }));
+            Some(all) => (ErrorCode::None, infos_of(all)),
+        },
+    ));
     let results =
         Vec::from_iter(
             is_repeated
