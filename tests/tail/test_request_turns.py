@@ -12,7 +12,7 @@ from kit import groups, messages, operations, records
 from kit.checks import running
 from kit.messages import SCHEMAS
 from kit.waiting import until
-from tail import crowded_node, many_topics
+from tail import crowded_node, many_topics, test_admin_turns
 from tail.crowded_node import MEMBERS, NUMBERS, TIMEOUT_MS, TOPICS, CrowdedNode, offsets, version_of
 from tail.turn_meter import ATTEMPTS, MARKS, check, turn_meter
 
@@ -22,12 +22,12 @@ CLIENT_TOPICS = 100
 ANY, BROKER_SETTINGS = 1, 1
 INVALID_TXN_STATE, SECURITY_DISABLED, GROUP_ID_NOT_FOUND = 48, 54, 69
 
-# These change metadata, need a bucket, or deliver the records of a queue.
+# test_turns.py measures these.
+TOPIC_CHANGES = {"CreatePartitions", "CreateTopics", "DeleteTopics", "IncrementalAlterConfigs"}
+# These change the cluster, need a bucket, or deliver the records of a queue.
 WITHOUT_ROW = {
-    "AcceptBucketLoss", "AlterClientQuotas", "AlterConfigs", "AlterPartitionReassignments",
-    "AlterUserScramCredentials", "AttachTopic", "ClaimBucket", "CreateAcls", "CreatePartitions",
-    "CreateTopics", "DeleteAcls", "DeleteTopics", "ElectLeaders", "IncrementalAlterConfigs",
-    "PurgeBucket", "UnregisterBroker", "UpdateFeatures",
+    "AcceptBucketLoss", "AttachTopic", "ClaimBucket", "PurgeBucket", "UnregisterBroker",
+    "UpdateFeatures",
     "InspectBucket", "InspectRestore", "ListArchivedTopics", "ShareAcknowledge", "ShareFetch",
 }
 
@@ -175,6 +175,7 @@ ROWS = {
     "ListConfigResources": repeat(),
     "ListPartitionReassignments": repeat(),
     "ListPartitionReassignments by name": repeat(lambda node: {"topics": topics(node)}),
+    "ElectLeaders of all partitions": repeat(lambda _: {"topic_partitions": None}),
     "DescribeLogDirs": repeat(lambda node: {"topics": topics(node)}),
     "AlterReplicaLogDirs": repeat(lambda node: {
         "dirs": [{"path": node.broker.data_dir, "topics": topics(node)}],
@@ -266,7 +267,8 @@ def crowded(args):
 
 
 def test_every_api_has_a_row():
-    assert {it.split()[0] for it in ROWS} == set(SCHEMAS) - WITHOUT_ROW
+    measured = {it.split()[0] for it in ROWS} | set(test_admin_turns.ROWS) | TOPIC_CHANGES
+    assert measured == set(SCHEMAS) - WITHOUT_ROW
     assert set(KNOWN_LONG_MS) <= set(ROWS)
 
 
