@@ -21,10 +21,6 @@ pub(crate) const TURN_WORK: usize = 512 << 10;
 const SMALL_BATCH_BYTES: usize = 32 << 10;
 /// Checking and appending a batch costs about its size divided by this, in the same unit.
 const APPEND_SHARES: usize = 4;
-/// A batch in line counts for at least this, because each log costs microseconds whatever its batch holds.
-const APPEND_WORK_MIN: usize = TURN_WORK / 128;
-/// A longer line ignores that minimum, or it could grow faster than it shrinks.
-const PACED_BATCHES_MAX: usize = 4096;
 
 /// What a core unpacks.
 #[derive(Debug, Default)]
@@ -200,10 +196,7 @@ impl Unpacking {
         }
         let first = self.line.pop_front()?;
         if let Waiting::Produce(batch) = &first {
-            let is_paced = self.line.len() < PACED_BATCHES_MAX;
-            let work_min = if is_paced { APPEND_WORK_MIN } else { 0 };
-            self.turn_work += work_min.max(batch.part.records.len() / APPEND_SHARES);
-
+            self.turn_work += batch.part.records.len() / APPEND_SHARES;
             let count = self.produced.get_mut(&batch.log).expect("it was counted");
             *count -= 1;
             if *count == 0 {

@@ -46,9 +46,6 @@ use crate::parts::produce::timeouts::deadline_ns;
 use crate::parts::produce::waiting::{ProduceWaiter, Stored, Waiters};
 use crate::policies::Policies;
 
-/// The batches of a request that are appended when it arrives. The others go through the core's line.
-const BATCHES_AT_ONCE: u32 = 128;
-
 /// The produce requests of a core.
 #[derive(Debug)]
 pub struct Produces {
@@ -63,8 +60,6 @@ pub struct Produces {
     unverified: unverified::Unverified,
     /// When the time of a request or a pause may be over.
     look_at_ns: Option<u64>,
-    /// [`BATCHES_AT_ONCE`], or fewer in simulations.
-    pub(crate) batches_at_once: u32,
 }
 
 fn refusal_of(error: &AppendError) -> Refusal {
@@ -115,7 +110,6 @@ impl Produces {
             pauses: pauses::Pauses::default(),
             unverified: unverified::Unverified::new(),
             look_at_ns: None,
-            batches_at_once: BATCHES_AT_ONCE,
         }
     }
 
@@ -203,17 +197,13 @@ impl Produces {
     ) -> PendingProduce {
         let mut pending = self.entry(core, ProduceOrigin::Client(request), acks);
         pending.deadline_ns = (acks != Acks::None).then(|| deadline_ns(now, timeout_ms));
-        if let Some(due_ns) = pending.deadline_ns
-            && self.look_at_ns.is_none_or(|it| due_ns < it)
-        {
-            self.look_at_ns = Some(due_ns);
-        }
+        let dues = [self.look_at_ns, pending.deadline_ns].into_iter().flatten();
+        self.look_at_ns = dues.min();
         pending
     }
 
     /// Appends a batch, or records why not. False when that has to wait ([`Produces::append_later`]): it
-    /// comes late in a wide request, takes long to unpack, is compressed again or finds no memory, or one
-    /// in front of it does.
+    /// takes long to unpack, is compressed again or finds no memory, or one in front of it does.
     pub fn append(
         &mut self,
         core: &mut Core,
@@ -222,9 +212,7 @@ impl Produces {
         place: &Place<'_>,
         records: &[u8],
     ) -> bool {
-        // A marker can pass a batch in line, so width alone never queues the batch of a transaction.
-        let is_late = place.index >= self.batches_at_once && !place.has_transactional_id;
-        if is_late || must_queue(core, place, records) {
+        if must_queue(core, place, records) {
             return false;
         }
         if let Some(header) = place.checked {

@@ -22,10 +22,9 @@ impl Shard {
         self.core.store.shorten_snapshot_slices();
     }
 
-    /// Even a few markers take several slices, and a produce appends only its first batch at once.
-    pub fn shorten_request_slices(&mut self) {
+    /// Even a few markers take several slices.
+    pub fn shorten_call_slices(&mut self) {
         self.policies.guards.calls.slice_calls = 2;
-        self.produces.batches_at_once = 1;
     }
 
     /// The memory of the transactional ids that this core coordinates.

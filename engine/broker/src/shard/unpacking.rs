@@ -3,7 +3,6 @@
 //! time, so that no client holds the core for longer than others. Batches for the same partition stay
 //! behind it, in their order; the bytes that wait count as unacknowledged, which bounds them. A batch
 //! that finds the tail cache full waits in the same line, and no produce request is read meanwhile.
-//! The line also spreads the batches of a wide request over several turns.
 
 use highwater_base::Now;
 use highwater_port::Outbox;
@@ -42,7 +41,6 @@ mod tests {
     use highwater_wire::list_offsets::{
         ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
     };
-    use highwater_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
     use highwater_wire::records::RecordBatchBuilder;
     use highwater_wire::{ApiKey, Array};
 
@@ -211,42 +209,5 @@ mod tests {
         assert_eq!(look_up(&mut node, client, now + 1001).0, 2);
         assert_eq!(look_up(&mut node, client, now + 2001).0, 3);
         assert_eq!(look_up(&mut node, client, now + 20_000).0, -1);
-    }
-
-    #[test]
-    fn a_wide_produce_takes_several_turns_and_no_later_batch_passes_it() {
-        const PARTITIONS: i32 = 600;
-        let mut node = TestNode::new(1, &[("orders", PARTITIONS as u32)]);
-        let (wide, other) = (node.connect(0), node.connect(0));
-        let small = batch(node.now.wall_ms, 1, Codec::None);
-        let partitions = Vec::from_iter((0..PARTITIONS).map(|index| PartitionProduceData {
-            index,
-            records: Some(&small),
-            ..Default::default()
-        }));
-        let topics = [TopicProduceData {
-            name: "orders",
-            partition_data: Array::from(&partitions),
-            ..Default::default()
-        }];
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: 30_000,
-            topic_data: Array::from(&topics),
-            ..Default::default()
-        };
-        let mut body = Vec::new();
-        request.encode(9, &mut body).expect("encodes");
-
-        node.request(0, wide, ApiKey::Produce, 9, &body);
-        node.turn(0);
-        let (_, last) = node.log_of("orders", PARTITIONS - 1);
-        assert!(node.shard(0).core.unpacking.holds(last));
-
-        node.produce(0, other, PARTITIONS - 1, -1, &small);
-        node.settle();
-        assert_eq!(node.produced(0, other), [(0, 3)]);
-        assert_eq!(node.answers(0, wide, ApiKey::Produce, 9).len(), 1);
-        assert_eq!(node.shard(0).produces.backlog().bytes(), 0);
     }
 }

@@ -50,7 +50,7 @@ impl World {
         for shard in shards {
             shard.shorten_transaction_cycles(shape.cycle);
             shard.shorten_snapshot_slices();
-            shard.shorten_request_slices();
+            shard.shorten_call_slices();
             if shape.disturbs_calls {
                 shard.intercept_calls();
             }

@@ -1,5 +1,4 @@
-//! Batches that wait in the core's line: their request is wide, they take long to unpack, or the tail
-//! cache has no room for them.
+//! Batches that wait in the core's line: they take long to unpack, or the tail cache has no room for them.
 
 use highwater_base::{BatchHeader, ErrorCode, Now};
 use highwater_meta::config::TopicConfig;
