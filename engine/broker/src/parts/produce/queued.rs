@@ -58,14 +58,18 @@ impl Produces {
             ..
         } = waiting;
         let records = part.records.bytes();
-        // The topic may have been deleted meanwhile, and the log be another's.
+        // The topic may have been deleted or the partition moved, and the log be another's.
         let entry = core.table.by_id(part.topic_id).cloned();
+        let missing = match entry {
+            Some(_) => ErrorCode::NotLeaderOrFollower,
+            None => ErrorCode::UnknownTopicOrPartition,
+        };
         let entry = entry.filter(|entry| {
             matches!(entry.owner(part.partition, core.cores), Some(Owner::Here(here)) if here == log)
         });
         let Some(entry) = entry else {
             self.backlog.remove(records.len());
-            self.refuse(key, index, ErrorCode::UnknownTopicOrPartition.into());
+            self.refuse(key, index, missing.into());
             self.finish(core, key, out);
             return None;
         };
