@@ -40,6 +40,8 @@ const SLICE_PARTITIONS: usize = 256;
 const TOPIC_COST: usize = 4;
 /// The memory of a partition, until it is encoded and afterwards.
 const ROW_BYTES: usize = 64;
+/// The same for one that the request lists, which may have a topic and a map of its own.
+const LISTED_ROW_BYTES: usize = 320;
 
 const HIDDEN_TOPICS: &str = "the change affects topics that you may not describe";
 const FOLLOWS_SOURCE: &str = "the copy takes on the retention of its source; `highwater mirror create \
@@ -228,11 +230,11 @@ impl Plan {
     /// The expected memory of the request and its response.
     fn expected_bytes(&self, core: &Core) -> usize {
         let rows = match (&self.listed, &self.defaults) {
-            (Some(_), _) => self.unread.len(),
+            (Some(_), _) => 0,
             (None, Some(_)) => core.image.partition_count(),
             (None, None) => self.current.as_ref().map_or(0, |it| it.partitions.len()),
         };
-        2 * self.unread.bytes() + (1 + rows) * ROW_BYTES
+        2 * self.unread.bytes() + self.unread.len() * LISTED_ROW_BYTES + (1 + rows) * ROW_BYTES
     }
 }
 
