@@ -149,7 +149,14 @@ impl ChosenTopics {
                 break;
             };
             let topic = ChosenTopic::of(&TopicRow::checked(&core.image, &requested, &check));
-            if self.seen.insert((topic.id, topic.name.clone())) {
+
+            // The id of a name may change between two slices.
+            let id = if topic.name.is_some() {
+                TopicId::ZERO
+            } else {
+                topic.id
+            };
+            if self.seen.insert((id, topic.name.clone())) {
                 self.topics.push_back(topic);
             }
         }
