@@ -260,6 +260,20 @@ def test_the_requests_about_a_bucket_make_no_long_turn(args, directory):
     check(claim_ms, KNOWN_CLAIM_MS)
 
 
+def test_the_start_and_end_of_tiering_make_no_long_turn(args, directory):
+    with watched(args, *bucket.Directory(directory / "bucket").settings()) as node:
+
+        def switch(_):
+            for value in ("true", "false"):
+                configs = [{"name": "remote.storage.enable", "value": value},
+                           {"name": "remote.log.delete.on.disable", "value": "true"}]
+                topic = many_topics.resources(["wide"])[0] | {"configs": configs}
+                many_topics.call(node.connection, "IncrementalAlterConfigs", 1, resources=[topic])
+
+        many_topics.create_wide(node.connection, "wide")
+        node.measure("on and off", switch)
+
+
 def await_catalog(node, topic):
     request = {"topics": [topic], "until_ms": -1}
     until(lambda: messages.call(node.connection, "ListArchivedTopics", 0, **request)["topics"],

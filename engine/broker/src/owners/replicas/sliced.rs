@@ -6,7 +6,6 @@ mod tests;
 use std::ops::Range;
 
 use highwater_meta::Topic;
-use highwater_meta::config::TopicConfig;
 use highwater_meta::image::Effect;
 use highwater_store::LogId;
 
@@ -148,17 +147,15 @@ impl Replicas {
     }
 }
 
-/// Whether the same parts write and delete a topic's records under its new settings. Otherwise its logs
-/// cannot wait: a new leader takes its tiering from the image, and the store would contradict that.
+/// Whether a topic keeps its import, and its cleanup policy if it is or was tiered. Otherwise its logs
+/// cannot wait: a new leader takes its tiering from the image, and the cleaner would contradict that.
+/// Tiering itself may begin or end, because `tiering::follow` then configures the store too.
 fn keeps_kind(core: &Core, topic: &Topic) -> bool {
-    let kind = |it: &TopicConfig| {
-        (
-            it.imports,
-            it.is_tiered.then_some((it.compacts, it.deletes)),
-        )
-    };
-    let old = core.table.by_id(topic.id);
-    old.is_some_and(|old| kind(&old.config) == kind(&topic.config))
+    core.table.by_id(topic.id).is_some_and(|entry| {
+        let (old, new) = (&entry.config, &topic.config);
+        let keeps_policy = (old.compacts, old.deletes) == (new.compacts, new.deletes);
+        old.imports == new.imports && (keeps_policy || !(old.is_tiered || new.is_tiered))
+    })
 }
 
 fn follow_defaults(cx: &mut Context<'_>, backlog: &mut Backlog) {

@@ -232,10 +232,10 @@ fn a_setting_of_a_wide_topic_takes_effect_in_slices() {
 }
 
 #[test]
-fn tiering_begins_for_all_logs_at_once() {
+fn tiering_begins_in_slices() {
     let mut node = TestNode::new(2, &[("orders", PARTITIONS)]);
-    assert!(begin_configuration(&mut node, "remote.storage.enable", "true").is_tiered);
-    assert!(node.shard(1).owners.metadata.backlog.jobs.is_empty());
+    assert!(!begin_configuration(&mut node, "remote.storage.enable", "true").is_tiered);
+    assert!(!node.shard(1).owners.metadata.backlog.jobs.is_empty());
 }
 
 fn is_deferred(record: MetadataRecord) -> bool {
