@@ -16,9 +16,8 @@ pytestmark = MARKS
 # The balancer surveys 20,000 partitions within this time of a change.
 SURVEY_SECONDS = 3
 FAILOVER_SECONDS = 6
-# These miss TURN_MS_MAX: in a cluster the image changes every affected partition in one turn.
-WIDE_IMAGE_MS_MAX, DEFAULT_IMAGE_MS_MAX = 15, 5
-FAILOVER_MS_MAX = 15
+# These may miss TURN_MS_MAX: tables double while logs open, and the stages of elections share turns.
+WIDE_CREATION_MS_MAX, FAILOVER_MS_MAX = 5, 15
 
 
 @pytest.fixture
@@ -151,7 +150,7 @@ def test_periodic_work_and_a_changed_default_run_in_slices_in_a_cluster(member):
 
         assert 0 < longest_ms(await_survey) <= TURN_MS_MAX
         found = longest_ms(lambda it: many_topics.set_retention(connection, 10**9 + it))
-    check(found, DEFAULT_IMAGE_MS_MAX)
+    check(found)
 
 
 def test_the_logs_of_a_wide_topic_change_in_slices_in_a_cluster(member):
@@ -159,7 +158,8 @@ def test_the_logs_of_a_wide_topic_change_in_slices_in_a_cluster(member):
     with broker.connect() as connection:
         found = change_wide_topics(connection, longest_ms)
     assert 0 < found["configure"] <= TURN_MS_MAX
-    check(max(found.values()), WIDE_IMAGE_MS_MAX)
+    check(found["delete"])
+    check(found["create"], WIDE_CREATION_MS_MAX)
 
 
 def test_a_failover_runs_in_slices(cluster):
