@@ -7,7 +7,7 @@ use highwater_base::transaction::Isolation;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::fetch::FetchRequest;
 
-use super::{Context, Handled, Owners, REQUEST_ENTRIES_MAX, check_entries};
+use super::{Context, Handled, Owners, check_entries, may_exceed_entries};
 use crate::base::fetch::pending::{PendingFetch, SessionAnswer};
 use crate::base::fetch::session::{
     FetchSession, FetchTarget, PartitionName, Position, Revision, SessionRequest,
@@ -26,8 +26,6 @@ use crate::policies::quotas::fetch_bytes_max;
 const TOPIC_ID_FROM: i16 = 13;
 /// First version with sessions.
 const SESSION_FROM: i16 = 7;
-/// The size of a topic without a name or partitions. A partition is larger.
-const ENTRY_BYTES_MIN: usize = 3;
 /// Longest time a fetch may wait, whatever it wants.
 const WAIT_MS_MAX: i32 = 60_000;
 /// What a partition weighs for steering: what will be read is not known yet, so that all weigh the same.
@@ -37,8 +35,7 @@ const PARTITIONS_COUNTED: u64 = 4;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(FetchRequest::parse)?;
-    // A usual request need not be walked for this.
-    if arrived.body().len() > REQUEST_ENTRIES_MAX * ENTRY_BYTES_MIN {
+    if may_exceed_entries(arrived) {
         check_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
     }
     let (core, fetches) = (&mut *cx.core, &mut *cx.fetches);

@@ -7,7 +7,7 @@ use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_wire::Acks;
 use highwater_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 
-use super::{Context, Handled, Owners};
+use super::{Context, Handled, Owners, check_entries, may_exceed_entries};
 use crate::base::connection::Answer;
 use crate::base::message::{ProducePart, ProduceResult};
 use crate::base::partition_table::{Owner, TopicEntry};
@@ -25,6 +25,11 @@ const TOPIC_ID_FROM: i16 = 13;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ProduceRequest::parse)?;
+    if may_exceed_entries(arrived) {
+        let topics = decoded.topic_data.iter();
+        check_entries(topics.map(|topic| topic.partition_data.len().max(1)))?;
+    }
+
     let (core, produces) = (&mut *cx.core, &mut *cx.produces);
     let request = arrived.request;
     let known_acks = Acks::from_code(decoded.acks);
@@ -276,5 +281,37 @@ fn list_topic(pending: &mut PendingProduce, topic: &TopicProduceData<'_>) {
         pending.results.push(result);
         let records = partition.records.unwrap_or_default();
         pending.batches.push(Sequenced::of(records));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_port::FrameVerdict;
+    use highwater_wire::{ApiKey, Array};
+
+    use super::*;
+    use crate::testing::TestNode;
+
+    #[test]
+    fn a_produce_of_more_than_500_000_entries_is_rejected() {
+        for (topics, partitions) in [(1, 500_001), (500_001, 0)] {
+            let partitions = vec![PartitionProduceData::default(); partitions];
+            let topics = Vec::from_iter((0..topics).map(|_| TopicProduceData {
+                partition_data: Array::from(&partitions),
+                ..Default::default()
+            }));
+            let request = ProduceRequest {
+                acks: -1,
+                topic_data: Array::from(&topics),
+                ..Default::default()
+            };
+            let mut body = Vec::new();
+            request.encode(9, &mut body).unwrap();
+
+            let mut node = TestNode::new(1, &[("orders", 1)]);
+            let id = node.connect(0);
+            let verdict = node.request(0, id, ApiKey::Produce, 9, &body);
+            assert!(matches!(verdict, FrameVerdict::Close(_)), "{verdict:?}");
+        }
     }
 }
