@@ -1,7 +1,7 @@
 //! The logs that one batch of metadata has yet to open, configure or close. `replicas/sliced` does that.
 //!
-//! * The image takes a whole batch in one turn, so no request sees half a change. Only elections, each
-//!   a change of its own, and the skipped records of a snapshot may end a slice.
+//! * The image takes a whole batch in one turn, so no request sees half a change. Only elections and
+//!   reassignments, each a change of its own, and the skipped records of a snapshot may end a slice.
 //! * Logs are closed before that turn, and opened or configured after it. So every log has its topic.
 //! * A partition without a log counts as another node's: clients get NOT_LEADER_OR_FOLLOWER, and retry.
 //! * The core reports the batch as applied, and begins the next, only when the backlog is empty. So the
@@ -99,16 +99,17 @@ impl Backlog {
 
     /// Counts a record that the image has just taken. Returns whether a slice ends with it.
     pub fn count_record(&mut self, core: &Core, effect: &Effect) -> bool {
-        let is_election = matches!(
+        let is_of_one_partition = matches!(
             effect,
             Effect::Cluster(
                 Record::Elect { .. }
                     | Record::TransferLeadership { .. }
-                    | Record::ChangeVoters { .. },
+                    | Record::ChangeVoters { .. }
+                    | Record::Reassign { .. },
                 _
             )
         );
-        let limit = if is_election {
+        let limit = if is_of_one_partition {
             slice_partitions(core).min(slice_records(core))
         } else if core.image.is_in_snapshot() {
             slice_records(core)
