@@ -16,7 +16,7 @@ pytestmark = MARKS
 # The balancer surveys 20,000 partitions within this time of a change.
 SURVEY_SECONDS = 3
 FAILOVER_SECONDS = 6
-# These may miss TURN_MS_MAX: tables double while logs open, and the stages of elections share turns.
+# These may miss TURN_MS_MAX: tables double while logs open, and stages of elections share turns.
 WIDE_CREATION_MS_MAX, FAILOVER_MS_MAX = 5, 15
 
 

@@ -187,19 +187,24 @@ impl Group {
                 return Err(ErrorCode::NonEmptyGroup);
             }
             ShareCommand::Reset(offsets) => self.reset_states(turn, offsets, batch)?,
-            ShareCommand::Delete(topics) => {
-                for (key, slot) in &self.consumer_records {
-                    if let Some(partition) = partition_of(key)
-                        && topics.contains(&partition.0)
-                        && slot.latest().is_some()
-                    {
-                        batch.consumer(&self.id, key, None);
-                        states.insert(partition, DeliveryState::default());
-                    }
-                }
-            }
+            ShareCommand::Delete(topics) => states = self.delete_states(&topics, batch),
         }
         Ok(states)
+    }
+
+    /// Returns the partitions that had a state.
+    fn delete_states(&self, topics: &BTreeSet<TopicId>, batch: &mut Records) -> ShareStates {
+        let mut deleted = ShareStates::new();
+        for (key, slot) in &self.consumer_records {
+            if let Some(partition) = partition_of(key)
+                && topics.contains(&partition.0)
+                && slot.latest().is_some()
+            {
+                batch.consumer(&self.id, key, None);
+                deleted.insert(partition, DeliveryState::default());
+            }
+        }
+        deleted
     }
 
     fn reset_states(

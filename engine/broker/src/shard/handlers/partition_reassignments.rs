@@ -105,12 +105,11 @@ pub(super) fn handle_list(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrive
 /// A partition that moves: its number, and the brokers that have it, get it and lose it.
 type Moving = (i32, [Vec<i32>; 3]);
 
-fn encode_listed(
-    core: &Core,
-    version: i16,
+/// The moving partitions that a request asks for, by topic.
+fn moving_partitions<'a>(
+    core: &'a Core,
     decoded: &ListPartitionReassignmentsRequest<'_>,
-    bytes: &mut Vec<u8>,
-) -> Encoded {
+) -> BTreeMap<&'a str, Vec<Moving>> {
     // Mostly nothing moves, and then the request need not be sorted.
     let by_name = LazyCell::new(|| {
         let mut topics = Vec::from_iter(decoded.topics.unwrap_or_default());
@@ -147,6 +146,16 @@ fn encode_listed(
                 .push((number, [has, gets, loses]));
         }
     }
+    moving
+}
+
+fn encode_listed(
+    core: &Core,
+    version: i16,
+    decoded: &ListPartitionReassignmentsRequest<'_>,
+    bytes: &mut Vec<u8>,
+) -> Encoded {
+    let moving = moving_partitions(core, decoded);
     let partitions: Vec<Vec<OngoingPartitionReassignment<'_>>> = moving
         .values()
         .map(|all| {

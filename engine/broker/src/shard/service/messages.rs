@@ -1,5 +1,7 @@
 //! Routes one message from a core.
 
+use std::any::Any;
+
 use highwater_base::{CoreId, NodeId, Now};
 use highwater_meta::change::{Change, Origin};
 use highwater_port::Outbox;
@@ -52,11 +54,7 @@ impl Shard {
                 queries.run_for(core, policies, from, ticket, &parts, out)
             }
             Message::QueryDone { ticket, results } => queries.replied(core, ticket, results, out),
-            Message::Coordinator(mail) => {
-                let mut cx = self.split(now, out).1;
-                let (all, mut cx) = cx.hosts();
-                all.receive(&mut cx, from, mail);
-            }
+            Message::Coordinator(mail) => self.coordinate(now, from, mail, out),
             Message::ChangeFor(topic, it) => {
                 self.owners.metadata.changes.request_for(topic, *it, out)
             }
@@ -85,6 +83,18 @@ impl Shard {
                 unreachable!("it comes from the operations thread, or with a connection")
             }
         }
+    }
+
+    fn coordinate(
+        &mut self,
+        now: Now,
+        from: CoreId,
+        mail: Box<dyn Any + Send>,
+        out: &mut Outbox<Message>,
+    ) {
+        let mut cx = self.split(now, out).1;
+        let (all, mut cx) = cx.hosts();
+        all.receive(&mut cx, from, mail);
     }
 
     fn step_backlog(&mut self, now: Now, out: &mut Outbox<Message>) {
