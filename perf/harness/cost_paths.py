@@ -53,6 +53,7 @@ class Rig:
     @contextlib.contextmanager
     def connected(
         self, shards: int, partitions: int, tls: bool = False, sets: tuple[str, ...] = (),
+        wrapper: tuple[str, ...] = (),
     ) -> Iterator[tuple[Highwater, Connection]]:
         """A broker that has `TOPIC`."""
         with machine.directory("site", self.work) as directory:
@@ -62,7 +63,7 @@ class Rig:
                 keys = site.directory / "node-1/server.pem"
                 files = (f"tls_{it}_file={keys}" for it in ("cert", "key"))
                 sets += tuple(site.listener("SSL", *files))
-            with self.broker(shards, *sets) as broker, (
+            with self.broker(shards, *sets, wrapper=wrapper) as broker, (
                 logins.connect(f"127.0.0.1:{site.port + 2}", site.tls) if tls else broker.connect()
             ) as connection:
                 kafka.create_topic(connection, TOPIC, partitions)
@@ -138,7 +139,10 @@ def large_produce_allocations(rig: Rig, shards: int) -> Counts:
 
 def default_batches(rig: Rig, requests: int) -> Counts:
     """As the Java client sends them by default while the broker keeps up."""
-    with rig.connected(1, 16, sets=(f"first_segment_bytes={24 * MIB}",)) as (broker, connection):
+    # An unoptimised build also moves futures of up to 2 KiB, and their number depends on timing.
+    wrapper = counters.counting_copies(rig.work, "node", bytes_min=2048)
+    sets = (f"first_segment_bytes={24 * MIB}",)
+    with rig.connected(1, 16, sets=sets, wrapper=wrapper) as (broker, connection):
         produce = producer(connection, 15, partitions=16, in_flight=5)
         # More than the journal's first lap.
         produce(5000)

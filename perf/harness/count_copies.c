@@ -1,5 +1,5 @@
 // Preloaded into a broker, this counts the bytes that the C library copies and zeroes for it, in the
-// file that $COUNT_COPIES names. Runs shorter than a record of the measurements are not payload.
+// file that $COUNT_COPIES names. Runs shorter than $COUNT_BYTES_MIN are not payload.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -8,10 +8,12 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-enum { COPIED, ZEROED, BYTES_MIN = 1024 };
+enum { COPIED, ZEROED };
+static size_t bytes_min;
 static uint64_t *counts;
 
 __attribute__((constructor)) static void map_counts(void) {
+    bytes_min = atol(getenv("COUNT_BYTES_MIN"));
     int file = open(getenv("COUNT_COPIES"), O_RDWR);
     counts = mmap(0, 2 * sizeof *counts, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     if (counts == MAP_FAILED) abort();
@@ -19,7 +21,7 @@ __attribute__((constructor)) static void map_counts(void) {
 }
 
 static void count(int kind, size_t bytes) {
-    if (bytes >= BYTES_MIN && counts) __atomic_fetch_add(&counts[kind], bytes, __ATOMIC_RELAXED);
+    if (bytes >= bytes_min && counts) __atomic_fetch_add(&counts[kind], bytes, __ATOMIC_RELAXED);
 }
 
 void *memmove(void *to, const void *from, size_t bytes) {

@@ -102,14 +102,14 @@ def tracing_obstacle() -> str | None:
     return None
 
 
-def counting_copies(work: Path, name: str) -> tuple[str, ...]:
+def counting_copies(work: Path, name: str, bytes_min: int = 1024) -> tuple[str, ...]:
     """Words before a broker's command, which make `Meter` find its copies."""
     library, file = work / "count_copies.so", work / f"{name}.copies"
     if not library.exists():
         source = Path(__file__).with_name("count_copies.c")
         machine.run("cc", "-O2", "-fno-builtin", "-shared", "-fPIC", "-o", library, source, "-ldl")
     file.write_bytes(bytes(16))
-    return "env", f"LD_PRELOAD={library}", f"COUNT_COPIES={file}"
+    return "env", f"LD_PRELOAD={library}", f"COUNT_COPIES={file}", f"COUNT_BYTES_MIN={bytes_min}"
 
 
 class Meter:

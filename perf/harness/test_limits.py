@@ -94,9 +94,8 @@ def test_followers_receive_large_batches_in_place(rig: Rig) -> None:
 
 def test_default_batches_are_copied_and_written_twice(rig: Rig) -> None:
     require_volume(rig)
-    # A debug build also moves large futures through the C library, once for each request.
     at_most("15 KiB", counted(cost_paths.default_batches, rig, 8000), reported_copies=2.1,
-            copies=2.5, device_bytes=2.1, commits=0.05)
+            copies=2.1, device_bytes=2.1, commits=0.05)
 
 
 def test_a_fetch_from_the_tail_cache_is_not_copied(rig: Rig) -> None:
