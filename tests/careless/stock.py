@@ -17,7 +17,7 @@ from . import requests
 from .scenario import RECORDS, scenario
 from .stage import EVENTS, HISTORY, Stage
 
-START_S = 120
+START_S, FREEZES_MAX = 120, 5
 
 
 def start(stage: Stage, *command: object) -> Server:
@@ -28,7 +28,8 @@ def start(stage: Stage, *command: object) -> Server:
 
 def freeze(stage: Stage, programs: Sequence[Server], sign: str) -> str:
     """Stops each program once it prints the sign, and gives its pending fetches large records."""
-    tick, running = requests.produce(EVENTS, [0], record_batch()), list(programs)
+    tick = requests.produce(EVENTS, [0], record_batch())
+    running: list[Server] = []
 
     def stop_those_that_read() -> bool:
         for program in list(running):
@@ -42,7 +43,17 @@ def freeze(stage: Stage, programs: Sequence[Server], sign: str) -> str:
         stage.operator.ask(tick)
         return not running
 
-    until(stop_those_that_read, lambda: f"a record, after {running[0].output.tail()}", START_S, 0.1)
+    for _ in range(FREEZES_MAX):
+        running[:] = programs
+        for program in programs:
+            program.process.send_signal(signal.SIGCONT)
+        until(stop_those_that_read, lambda: f"a record, after {running[0].output.tail()}",
+              START_S, 0.1)
+        # A program may have stopped between two fetches, or its socket took the whole response.
+        time.sleep(0.2)
+        if any(map(stage.metrics().held_by_careless, RECORDS)):
+            break
+
     for _ in range(stage.feeds_to_overflow()):
         stage.feed()
     assert all(machine.is_stopped(program.process.pid) for program in programs)
