@@ -118,6 +118,18 @@ def test_creating_configuring_and_deleting_a_wide_topic_makes_no_long_turn(node)
     assert all(0 < it <= TURN_MS_MAX for it in found.values()), found
 
 
+def test_creating_many_topics_makes_no_long_turn(node):
+    broker, longest_ms = node
+    with broker.connect() as connection:
+
+        def create(attempt):
+            topics = [{"name": f"topic-{attempt}-{it}", "num_partitions": 10,
+                       "replication_factor": -1} for it in range(200)]
+            many_topics.call(connection, "CreateTopics", 7, topics=topics)
+
+        check(longest_ms(create))
+
+
 def test_adding_many_partitions_makes_no_long_turn(node):
     broker, longest_ms = node
     with broker.connect() as connection:

@@ -2,6 +2,7 @@
 //! is named twice is refused, in one row. Tagged fields of our own carry a step of a restore or a mirror
 //! instead.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use highwater_base::{ErrorCode, TopicId};
@@ -64,15 +65,13 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
 fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
     let decoded = to.held.decode(CreateTopicsRequest::parse);
     let names: Vec<&str> = decoded.topics.iter().map(|topic| topic.name).collect();
-    let values: Vec<Vec<(String, i8)>> = outcome
-        .iter()
-        .map(|result| match result {
-            Ok(Changed::Created { overrides, .. }) => effective_values(to.core, overrides),
-            Ok(_) | Err(_) => Vec::new(),
-        })
-        .collect();
-    let configs: Vec<Vec<CreatableTopicConfigs<'_>>> =
-        values.iter().map(|values| config_entries(values)).collect();
+    let values = Vec::from_iter(KEYS.iter().map(|key| to.core.image.defaults().value(key)));
+    let defaults = default_configs(to.core, &values);
+    let configs = Vec::from_iter(outcome.iter().map(|result| match result {
+        Ok(Changed::Created { overrides, .. }) => overridden(&defaults, overrides),
+        Ok(_) | Err(_) => Cow::default(),
+    }));
+
     let mut answered = BTreeSet::new();
     let topics: Vec<CreatableTopicResult<'_>> = names
         .iter()
@@ -99,7 +98,7 @@ fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
                 topic_id: *topic_id,
                 num_partitions: *partitions as i32,
                 replication_factor: *replication_factor as i16,
-                configs: Some(Array::from(configs)),
+                configs: Some(Array::from(&configs[..])),
                 ..Default::default()
             },
             Ok(_) => CreatableTopicResult {
@@ -125,28 +124,32 @@ fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
     response.encode(to.version, to.bytes)
 }
 
-/// The value of every key for a topic with these overrides, and the number of its source.
-fn effective_values(core: &Core, overrides: &[(String, String)]) -> Vec<(String, i8)> {
-    KEYS.iter()
-        .map(
-            |key| match overrides.iter().find(|(name, _)| name == key.name) {
-                Some((_, value)) => (value.clone(), SOURCE_TOPIC),
-                None => (core.image.defaults().value(key), default_source(core, key)),
-            },
-        )
-        .collect()
-}
-
-fn config_entries(values: &[(String, i8)]) -> Vec<CreatableTopicConfigs<'_>> {
+/// The settings of a topic without its own. `values` has the default of each key.
+fn default_configs<'a>(core: &Core, values: &'a [String]) -> Vec<CreatableTopicConfigs<'a>> {
     KEYS.iter()
         .zip(values)
-        .map(|(key, (value, source))| CreatableTopicConfigs {
+        .map(|(key, value)| CreatableTopicConfigs {
             name: key.name,
             value: Some(value),
-            config_source: *source,
+            config_source: default_source(core, key),
             ..Default::default()
         })
         .collect()
+}
+
+fn overridden<'a>(
+    defaults: &'a [CreatableTopicConfigs<'a>],
+    overrides: &'a [(String, String)],
+) -> Cow<'a, [CreatableTopicConfigs<'a>]> {
+    let mut configs = Cow::Borrowed(defaults);
+    for (at, default) in defaults.iter().enumerate() {
+        if let Some((_, value)) = overrides.iter().find(|(name, _)| name == default.name) {
+            let config = &mut configs.to_mut()[at];
+            config.value = Some(value);
+            config.config_source = SOURCE_TOPIC;
+        }
+    }
+    configs
 }
 
 /// For a client that may create the topic, but not read its settings.
