@@ -1,13 +1,14 @@
-//! A DescribeConfigs request for many resources is divided into requests for a few, one for each slice.
+//! A DescribeConfigs request for many resources is answered a few resources at a time.
 
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 
+use highwater_wire::array::UnreadArray;
 use highwater_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult,
 };
 use highwater_wire::{Array, EncodeError};
 
-use super::{Keys, RESOURCES_PER_ANSWER_MAX, RequestedResource, distinct, encode, with_results};
+use super::{Keys, RESOURCES_PER_ANSWER_MAX, distinct, encode, with_results};
 use crate::base::message::QueryResult;
 use crate::base::request::Request;
 use crate::core::{Core, Encoded};
@@ -18,80 +19,118 @@ pub(super) const SLICE_RESOURCES: usize = 8;
 /// A topic's values take about this much, and so do their synonyms. Their documentation takes twice that.
 const VALUES_BYTES: usize = 1536;
 
-struct PartialRequests {
-    bodies: VecDeque<Vec<u8>>,
+struct ResourceRows {
+    /// Each resource occurs once.
+    unread: UnreadArray,
+    /// The request without its resources.
+    options: DescribeConfigsRequest<'static>,
     /// How many more resources fit the response.
     room: usize,
 }
 
 pub(super) fn begin(cx: &mut Context<'_>, request: &Request, decoded: &DescribeConfigsRequest<'_>) {
-    let requested = distinct(decoded.resources.iter());
-    let parts = requested.chunks(SLICE_RESOURCES);
-    let bodies = match parts
-        .map(|it| body_for(it, decoded, request.version))
-        .collect()
-    {
-        Ok(bodies) => bodies,
+    let unread = match without_repeats(decoded, request.version) {
+        Ok(unread) => unread,
         Err(error) => return cx.core.respond(request, cx.out, |_, _| Err(error)),
+    };
+    let options = DescribeConfigsRequest {
+        resources: Array::default(),
+        include_synonyms: decoded.include_synonyms,
+        include_documentation: decoded.include_documentation,
     };
 
     let room = RESOURCES_PER_ANSWER_MAX;
     let factor =
         1 + usize::from(decoded.include_synonyms) + 2 * usize::from(decoded.include_documentation);
-    let bytes = requested.len().min(room) * factor * VALUES_BYTES;
-    let rows = Box::new(PartialRequests { bodies, room });
+    let bytes = unread.len().min(room) * factor * VALUES_BYTES;
+    let rows = Box::new(ResourceRows {
+        unread,
+        options,
+        room,
+    });
     cx.long_responses
         .begin(cx.core, *request, rows, bytes, cx.out);
 }
 
-fn body_for(
-    part: &[RequestedResource<'_>],
-    whole: &DescribeConfigsRequest<'_>,
+/// The resources of a request. One that is named several times gets the keys of all its mentions.
+fn without_repeats(
+    decoded: &DescribeConfigsRequest<'_>,
     version: i16,
-) -> Result<Vec<u8>, EncodeError> {
-    let mut resources = Vec::with_capacity(part.len());
-    for requested in part {
-        let with_keys = |configuration_keys| DescribeConfigsResource {
-            resource_type: requested.resource_type,
-            resource_name: requested.name,
-            configuration_keys,
-        };
-        match &requested.keys {
-            Keys::All => resources.push(with_keys(None)),
-            Keys::Listed(lists) => resources.extend(lists.iter().map(|it| with_keys(Some(*it)))),
-        }
+) -> Result<UnreadArray, EncodeError> {
+    // Clients repeat nothing, and merging takes several times as long as this check.
+    let mut names = Vec::from_iter(
+        decoded
+            .resources
+            .iter()
+            .map(|it| (it.resource_type, it.resource_name)),
+    );
+    names.sort_unstable();
+    if names.windows(2).all(|pair| pair[0] != pair[1]) {
+        return Ok(UnreadArray::of(decoded.resources));
     }
+
+    let requested = distinct(decoded.resources.iter());
+    let keys = Vec::from_iter(requested.iter().map(|it| merged(&it.keys)));
+    let resources =
+        Vec::from_iter(
+            requested
+                .iter()
+                .zip(&keys)
+                .map(|(it, keys)| DescribeConfigsResource {
+                    resource_type: it.resource_type,
+                    resource_name: it.name,
+                    configuration_keys: keys.as_ref().map(Array::from),
+                }),
+        );
 
     let mut body = Vec::new();
     let resources = Array::from(&resources);
     DescribeConfigsRequest {
         resources,
-        ..*whole
+        ..*decoded
     }
     .encode(version, &mut body)?;
-    Ok(body)
+    let merged = DescribeConfigsRequest::parse(version, &body).expect("this core has encoded it");
+    Ok(UnreadArray::of(merged.resources))
 }
 
-impl Rows for PartialRequests {
+/// `None` stands for all keys.
+fn merged<'a>(keys: &Keys<'a>) -> Option<Vec<&'a str>> {
+    let Keys::Listed(lists) = keys else {
+        return None;
+    };
+    let mut all = BTreeSet::new();
+    for list in lists {
+        all.extend(list.iter());
+    }
+    Some(Vec::from_iter(all))
+}
+
+impl Rows for ResourceRows {
     fn encode_slice(
         &mut self,
         core: &Core,
         request: &Request,
         _: &[QueryResult],
     ) -> Result<Slice, EncodeError> {
-        let body = self
-            .bodies
-            .pop_front()
-            .expect("the response is not complete");
-        let decoded = DescribeConfigsRequest::parse(request.version, &body);
-        let decoded = decoded.expect("this core has encoded it");
-        with_results(core, request, &decoded, &mut self.room, |results| {
-            Slice::of(request, results)
-        })
+        let mut slice = Slice::default();
+        while slice.rows() < SLICE_RESOURCES
+            && let Some(resource) = self.unread.pop::<DescribeConfigsResource<'_>>()
+        {
+            let resources = [resource];
+            let one = DescribeConfigsRequest {
+                resources: Array::from(&resources),
+                ..self.options
+            };
+            with_results(core, request, &one, &mut self.room, |results| {
+                slice.push(request, &results[0])
+            })?;
+        }
+        Ok(slice)
     }
 
     fn is_empty(&self) -> bool {
-        self.bodies.is_empty()
+        self.unread.is_empty()
     }
 
     fn encode_blank(
