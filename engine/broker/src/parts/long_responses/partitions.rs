@@ -9,6 +9,7 @@ use highwater_wire::array::UnreadArray;
 
 use super::{Rows, Slice};
 use crate::base::message::QueryResult;
+use crate::base::partition_table::TopicEntry;
 use crate::base::request::Request;
 use crate::core::access::Permit;
 use crate::core::gather::Finish;
@@ -21,6 +22,8 @@ const SLICE_ENTRIES: usize = 512;
 const READ_BYTES: usize = 16 << 10;
 /// Its partitions take about this multiple of their size in the request.
 const DECODED_FACTOR: usize = 4;
+/// The topics and partitions of the image that one slice reads.
+const LISTED_ENTRIES: usize = 2048;
 /// The memory of a topic or a partition, until it is encoded and afterwards.
 const ENTRY_BYTES: usize = 64;
 
@@ -52,7 +55,10 @@ pub trait QueriedPartition: Sized + 'static {
 /// A topic's name and its partitions, in the order of the response.
 pub type QueriedTopic<P> = (Arc<str>, Vec<P>);
 
-type ReadTopic<P> = Box<dyn Fn(&Core, &mut UnreadArray) -> Option<QueriedTopic<P>>>;
+/// Adds the topics of one slice, and returns whether more may follow.
+type ReadSlice<P> = Box<dyn FnMut(&Core, &mut VecDeque<QueriedTopic<P>>) -> bool>;
+/// Returns those partitions of a topic that a response has, if there are any.
+type Select<P> = fn(&Core, &TopicEntry) -> Option<QueriedTopic<P>>;
 
 /// All partitions if they are more than one request may query, and otherwise none.
 pub fn excessive<P>(topics: &mut [QueriedTopic<P>]) -> impl Iterator<Item = &mut P> {
@@ -93,8 +99,9 @@ pub fn retain_repeated<P>(
 /// The topics of a response that are not completely encoded.
 pub struct PartitionRows<P> {
     topics: VecDeque<QueriedTopic<P>>,
-    /// The rest of the request. No partition is queried until it has been read and checked.
-    unread: Option<(UnreadArray, ReadTopic<P>)>,
+    /// The other topics, and the expected memory of the response. No partition is queried until all
+    /// have been read and checked.
+    unread: Option<(ReadSlice<P>, usize)>,
     /// How many partitions of the first topic are done, and their rows.
     done: usize,
     rows: Slice,
@@ -105,10 +112,10 @@ pub struct PartitionRows<P> {
 }
 
 impl<P: QueriedPartition> PartitionRows<P> {
-    pub fn new(topics: Vec<QueriedTopic<P>>) -> Self {
+    fn new(read: ReadSlice<P>, expected_bytes: usize) -> Self {
         PartitionRows {
-            topics: topics.into(),
-            unread: None,
+            topics: VecDeque::new(),
+            unread: Some((read, expected_bytes)),
             done: 0,
             rows: Slice::default(),
             permit: Err(ErrorCode::UnknownTopicOrPartition),
@@ -119,28 +126,57 @@ impl<P: QueriedPartition> PartitionRows<P> {
     /// The rows for the topics of a request. `read` takes the next topic, or returns `None` at the end.
     pub fn requested(
         core: &Core,
-        topics: UnreadArray,
+        mut unread: UnreadArray,
         read: impl Fn(&Core, &mut UnreadArray) -> Option<QueriedTopic<P>> + 'static,
     ) -> Self {
-        let is_short = topics.bytes() < READ_BYTES;
-        let mut rows = PartitionRows::new(Vec::new());
-        rows.unread = Some((topics, Box::new(read)));
+        let is_short = unread.bytes() < READ_BYTES;
+        let expected_bytes = unread.len() * ENTRY_BYTES + unread.bytes() * DECODED_FACTOR;
+        let read: ReadSlice<P> = Box::new(move |core, topics| {
+            let before = unread.bytes();
+            while let Some(topic) = read(core, &mut unread) {
+                topics.push_back(topic);
+                if before - unread.bytes() >= READ_BYTES {
+                    return true;
+                }
+            }
+            false
+        });
+
+        let mut rows = PartitionRows::new(read, expected_bytes);
         if is_short {
             rows.read_slice(core);
         }
         rows
     }
 
+    /// The rows for a request that names no topics.
+    pub fn of_all_topics(core: &Core, select: Select<P>) -> Self {
+        let mut from: Arc<str> = Arc::default();
+        let read: ReadSlice<P> = Box::new(move |core, topics| {
+            let (first, mut entries) = (Arc::clone(&from), 0);
+            for topic in core.image.topics_from(&first) {
+                if entries >= LISTED_ENTRIES {
+                    from = Arc::clone(&topic.name);
+                    return true;
+                }
+                entries += 1 + topic.partitions as usize;
+                topics.extend(core.table.by_id(topic.id).and_then(|it| select(core, it)));
+            }
+            false
+        });
+
+        let entries = core.image.topic_count() + core.image.partition_count();
+        let mut rows = PartitionRows::new(read, entries * ENTRY_BYTES);
+        rows.read_slice(core);
+        rows
+    }
+
     fn read_slice(&mut self, core: &Core) {
-        let Some((unread, read)) = &mut self.unread else {
+        let Some((read, _)) = &mut self.unread else {
             return;
         };
-        let before = unread.bytes();
-        while let Some(topic) = read(core, unread) {
-            self.topics.push_back(topic);
-            if before - unread.bytes() >= READ_BYTES {
-                return;
-            }
+        if read(core, &mut self.topics) {
+            return;
         }
 
         let mut topics = Vec::from(std::mem::take(&mut self.topics));
@@ -151,8 +187,8 @@ impl<P: QueriedPartition> PartitionRows<P> {
 
     /// The expected memory of the response, if it takes more than one slice.
     pub fn long_bytes(&self) -> Option<usize> {
-        if let Some((unread, _)) = &self.unread {
-            return Some(unread.len() * ENTRY_BYTES + unread.bytes() * DECODED_FACTOR);
+        if let Some((_, expected_bytes)) = self.unread {
+            return Some(expected_bytes);
         }
 
         let entries: usize = self

@@ -39,19 +39,12 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     let decoded = arrived.decode(DescribeLogDirsRequest::parse)?;
     let rows = match decoded.topics {
         Some(named) => PartitionRows::requested(cx.core, UnreadArray::of(named), read_topic),
-        None => PartitionRows::new(all_topics(cx.core)),
+        None => PartitionRows::of_all_topics(cx.core, |core, topic| {
+            of_this_broker(core, topic, 0..topic.partitions() as i32)
+        }),
     };
     cx.query_partitions(arrived.request, rows);
     Ok(())
-}
-
-fn all_topics(core: &Core) -> Vec<QueriedTopic<DescribedLog>> {
-    let all = core
-        .image
-        .topics_by_name()
-        .filter_map(|it| core.table.by_id(it.id));
-    all.filter_map(|it| of_this_broker(core, it, 0..it.partitions() as i32))
-        .collect()
 }
 
 /// A topic without logs here has neither a name nor partitions, and gets no row.
