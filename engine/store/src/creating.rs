@@ -82,7 +82,15 @@ impl Store {
     }
 
     /// Creates the files whose turn has come.
+    #[inline]
     pub(crate) fn issue_creates(&mut self) {
+        if !self.creating.is_idle() {
+            self.issue_queued_creates();
+        }
+    }
+
+    #[cold]
+    fn issue_queued_creates(&mut self) {
         while let Some(log) = self.creating.next() {
             if self.logs.is_live(log) && self.needs_create(log) {
                 self.create_with_appends(log);

@@ -210,6 +210,7 @@ impl Tail {
     }
 
     /// The buffers with batches from `offset` on, which is near the end.
+    #[inline]
     pub fn behind(&self, offset: Offset) -> vec_deque::Iter<'_, TailBuffer> {
         let newest = self.buffers.iter().rev();
         let count = newest.take_while(|tail| tail.end_offset > offset).count();

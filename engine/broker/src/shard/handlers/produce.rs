@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use highwater_base::{CoreId, ErrorCode, Now};
+use highwater_port::Outbox;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_wire::Acks;
 use highwater_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 
 use super::{Context, Handled, Owners, check_entries, may_exceed_entries};
 use crate::base::connection::Answer;
-use crate::base::message::{ProducePart, ProduceResult};
+use crate::base::message::{Message, ProducePart, ProduceResult};
 use crate::base::partition_table::{Owner, TopicEntry};
 use crate::base::rejections::{Sequenced, Stream};
 use crate::base::request::{Arrived, Request};
@@ -37,7 +38,11 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     let wanted = (acks, decoded.timeout_ms);
     let mut pending = produces.entry_for_client(core, cx.now, request, wanted);
     pending.wants_stage_times = decoded.wants_stage_times;
-    for topic in decoded.topic_data.iter() {
+
+    // Most requests have one topic, which is then decoded once for both walks.
+    let mut others = decoded.topic_data.iter();
+    let first = others.next();
+    for topic in first.into_iter().chain(others.clone()) {
         list_topic(&mut pending, &topic);
     }
     let key = produces.begin(pending);
@@ -55,7 +60,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         transactional_id: decoded.transactional_id,
     };
     let mut index = 0u32;
-    for topic in decoded.topic_data.iter() {
+    for topic in first.into_iter().chain(others) {
         for partition in topic.partition_data.iter() {
             let is_oldest = cannot_retry || (has_rejections && walk.is_retry(&topic, &partition));
             let taken = match refused {
@@ -73,17 +78,21 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             .forwards
             .send(core, arrived.request.connection, key, acks, cx.out);
     } else if acks == Acks::None {
-        // There is nothing to wait for: the slot is settled, errors come later. What other cores
-        // take keeps its slot until they have, so that they are not sent without end.
-        if let Some(connection) = core.connections.get_mut(request.connection) {
-            connection.order.began(State::Records);
-        }
-        let (id, sequence) = (request.connection, request.sequence);
-        core.connections
-            .complete(id, sequence, Answer::Silence, cx.out);
+        complete_silently(core, &request, cx.out);
     }
     produces.finish(core, key, cx.out);
     Ok(())
+}
+
+/// With `acks=0` there is nothing to wait for: the slot is settled, and errors come later. What other cores
+/// take keeps its slot until they have, so that they are not sent without end.
+fn complete_silently(core: &mut Core, request: &Request, out: &mut Outbox<Message>) {
+    if let Some(connection) = core.connections.get_mut(request.connection) {
+        connection.order.began(State::Records);
+    }
+    let (id, sequence) = (request.connection, request.sequence);
+    core.connections
+        .complete(id, sequence, Answer::Silence, out);
 }
 
 /// The error for all partitions of a request.
