@@ -82,6 +82,14 @@ pub struct Survey {
     pub transaction_ms_max: u64,
 }
 
+impl Survey {
+    /// The ids and numbers of the topics that are being uploaded.
+    pub(super) fn uploaded_topics(&self) -> impl Iterator<Item = ([u8; 16], u32)> {
+        let topics = self.topics.iter();
+        topics.filter_map(|(&id, &number)| Some((id, number?)))
+    }
+}
+
 /// An input of the checkpointer.
 #[derive(Debug)]
 pub enum Input {

@@ -187,11 +187,15 @@ impl Round {
             Input::Response(ticket, response) if ticket.round == self.id => {
                 self.receive(cx, ticket.call, response);
             }
-            Input::Surveyed(survey) if self.stage == Stage::Resurvey => {
-                if survey.topics != self.survey.topics || survey.partitions.len() != self.rows.len()
+            Input::Surveyed(mut survey) if self.stage == Stage::Resurvey => {
+                if survey.uploaded_topics().ne(self.survey.uploaded_topics())
+                    || survey.partitions.len() != self.rows.len()
                 {
                     return Some(Err(Void::TopicsChanged));
                 }
+                // A new local topic may have had records at the sample. Were it missing and tiered later,
+                // a restore would take it for empty at that time.
+                self.survey.topics.append(&mut survey.topics);
                 self.resurveyed = survey.partitions;
                 self.enter(cx, Stage::Pass(Pass::Validate));
             }

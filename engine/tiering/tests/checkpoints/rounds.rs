@@ -289,6 +289,27 @@ fn other_partitions_of_the_same_count_void_the_round() {
 }
 
 #[test]
+fn a_new_local_topic_is_listed_and_does_not_void_the_round() {
+    let mut cluster = Cluster {
+        meanwhile: |survey| survey.topics.extend([([8; 16], None)]),
+        ..Cluster::new()
+    };
+    cluster.pass_ms(1);
+    assert_eq!(cluster.voids.first(), None);
+    assert_eq!(cluster.published[0].topics[&[8; 16]].number, None);
+}
+
+#[test]
+fn a_topic_with_another_directory_voids_the_round() {
+    let mut cluster = Cluster {
+        meanwhile: |survey| survey.topics.extend([(ORDERS.topic, Some(99))]),
+        ..Cluster::new()
+    };
+    cluster.pass_ms(1);
+    assert_eq!(cluster.voids.first(), Some(&Void::TopicsChanged));
+}
+
+#[test]
 fn a_change_of_only_the_topics_is_published() {
     let mut cluster = Cluster::new();
     cluster.pass_ms(1);
