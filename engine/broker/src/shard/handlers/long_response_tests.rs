@@ -135,6 +135,7 @@ fn long_configurations_equal_their_short_parts_in_every_version() {
             let mut ask = |names| call(&mut node, api, version, &configs_of(names, keys, version));
             let (long, turns) = ask(&twice);
             assert!(turns > TOPICS / 8, "version {version}: {turns} turns");
+            assert_eq!(ask(&names).0, long);
 
             let parts = Vec::from_iter(names.chunks(3).map(|it| ask(it).0));
             let rows = |bytes| {
@@ -304,6 +305,19 @@ fn a_long_response_that_waits_for_another_core_takes_no_turns_and_holds_up_no_ot
     node.disconnect(0, leaves);
     node.settle();
     assert_eq!(node.answers(0, waits, api, 6).len(), 1);
+}
+
+#[test]
+fn log_dirs_that_are_listed_in_slices_have_every_topic() {
+    let ((mut node, names), mut body) = (node_with_topics(), Vec::new());
+    let all = DescribeLogDirsRequest { topics: None };
+    all.encode(4, &mut body).unwrap();
+
+    let (response, _) = call(&mut node, ApiKey::DescribeLogDirs, 4, &body);
+    let response = DescribeLogDirsResponse::parse(4, &response).unwrap();
+    let topics = response.results.iter().flat_map(|it| it.topics);
+    let widths = topics.map(|it| (it.name, it.partitions.len()));
+    assert!(widths.eq(names.iter().map(|it| (it.as_str(), 10))));
 }
 
 #[test]
