@@ -23,7 +23,7 @@ TABLES, PRODUCERS = 6, 10_000
 PIPELINED = 50
 TIERED = [f"topic-{it}" for it in range(2000)]
 # All logs stop their uploads in the turn of a claim. This is about twice its time.
-KNOWN_CLAIM_MS = 120
+KNOWN_CLAIM_MS = 70
 
 
 class Node:

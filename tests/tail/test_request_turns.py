@@ -34,14 +34,10 @@ WITHOUT_ROW = {
 # The rows that miss the limit or come close to it, with about twice their time in milliseconds.
 # docs/internals/broker.md lists such work. Up to that time a miss is an expected failure.
 KNOWN_LONG_MS = {
-    "Metadata": 4, "AlterReplicaLogDirs": 4, "PreviewDeletion of a default": 50,
-    "Fetch of all partitions": 15, "Produce": 6, "EndTxn": 10,
-    "OffsetFetch of a wide group": 4, "OffsetFetch by name": 8, "OffsetCommit of a full batch": 25,
-    "DeleteGroups": 13, "AlterShareGroupOffsets": 9, "DeleteShareGroupOffsets": 5,
-    "JoinGroup": 5, "SyncGroup": 9, "Heartbeat": 8, "ShareGroupHeartbeat": 30,
-    "StreamsGroupHeartbeat": 8,
+    "Fetch of all partitions": 9, "Produce": 6, "OffsetFetch by name": 5,
+    "OffsetCommit of a full batch": 11, "AlterShareGroupOffsets": 4, "SyncGroup": 5,
+    "StreamsGroupHeartbeat": 4,
 }
-KNOWN_LOAD_MS = 5
 
 
 def repeat(fields=lambda _: {}, errors=()):
@@ -311,4 +307,4 @@ def test_rewriting_and_loading_offsets_makes_no_long_turn(args):
         check(meter.longest_ms(broker, rewrite))
         values, _ = operations.samples(operations.get(broker, "/metrics"))
         assert operations.total(values, "highwater_group_snapshots_total") >= ATTEMPTS
-        check(meter.longest_ms(broker, load), KNOWN_LOAD_MS)
+        check(meter.longest_ms(broker, load))

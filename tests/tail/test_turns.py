@@ -17,7 +17,7 @@ pytestmark = MARKS
 SURVEY_SECONDS = 3
 FAILOVER_SECONDS = 6
 # These may miss TURN_MS_MAX: tables double while logs open, and stages of elections share turns.
-WIDE_CREATION_MS_MAX, FAILOVER_MS_MAX = 5, 15
+WIDE_CREATION_MS_MAX, FAILOVER_MS_MAX = 5, 5
 
 
 @pytest.fixture
