@@ -1,8 +1,6 @@
 """Tests that the manual's links lead somewhere, and that the README has the measured figures."""
 
-import json
 import re
-import statistics
 import unittest
 from decimal import ROUND_HALF_UP, Decimal
 from pathlib import Path
@@ -53,20 +51,23 @@ class HeadlineFigures(unittest.TestCase):
         self.section = pages.section(README, "Headline figures")
         self.words = " ".join(self.section.split())
 
-    def test_the_table_has_the_medians_of_the_report(self) -> None:
-        report = json.loads((ROOT / "perf/report/figures.json").read_text(encoding="utf-8"))
-        sides = [report["figures"]["one_core"][it] for it in ("highwater", "kafka_sync", "kafka")]
-        units = (("p50_us", 1e3, "{:.2g} ms"), ("p99_us", 1e3, "{:.2g} ms"))
-        measured = [[form.format(statistics.median(side[key]) / unit) for side in sides]
-                    for key, unit, form in units]
-        table = pages.rows(pages.section(PERFORMANCE, "One node compared with Kafka"))
-        self.assertEqual([row[1:] for row in table], measured)
+    def test_the_first_table_has_the_medians_of_the_tail(self) -> None:
+        tail = pages.section(PERFORMANCE, "Latency at a fixed rate")
+        medians: dict[str, list[str]] = {}
+        for situation, _, *cells, _ in pages.rows(tail[tail.index("| ext4-disk, 1 node | side"):]):
+            micros = (int(it.split()[0].replace(",", "")) for it in cells)
+            medians.setdefault(situation, []).extend(f"{it / 1000:.2f}" for it in micros)
+
+        headline = pages.rows(self.section)
+        self.assertTrue(headline)
+        for situation, *cells in headline:
+            self.assertEqual(cells, medians[situation])
 
     def test_the_headline_has_the_medians_of_the_replay(self) -> None:
         replay = pages.section(PERFORMANCE, "Replayed requests").split("Throughput in MB/s:")[1]
         table = pages.rows(replay.split("CPU seconds")[0])
         medians = [[cell.partition(" (")[0] for cell in row[1:5]] for row in table]
-        headline = pages.rows(self.section)
+        headline = pages.rows(self.section[self.section.index("| MB/s"):])
         self.assertTrue(headline)
         for row in headline:
             self.assertIn(row, medians)
