@@ -77,7 +77,7 @@ def check_transactions(broker: Highwater) -> None:
     assert Producer(broker.address, LEDGER, LEDGER).init() == 0
     assert stable(broker.address, LEDGER) == (6, [2, 4])
     with broker.connect() as connection:
-        assert groups.offset_fetch(connection, LEDGER, LEDGER, [0]) == (0, {0: 0})
+        assert groups.offset_fetch_when_loaded(connection, LEDGER, LEDGER, [0]) == (0, {0: 0})
         assert heartbeat(connection, heartbeat_body(LEDGER, "member", -1)).code == 0
 
 

@@ -4,7 +4,8 @@
 import struct
 
 from kit.encoding import Reader, string
-from kit.protocol import Api
+from kit.protocol import COORDINATOR_NOT_READY, Api
+from kit.waiting import until
 
 COMMIT_VERSION, OFFSET_FETCH_VERSION = 2, 5
 
@@ -81,3 +82,14 @@ def offset_fetch(connection, group, topic, partitions):
     """(error, {partition: committed offset, -1 for none})"""
     body = offset_fetch_body(group, topic, partitions)
     return parse_offset_fetch(connection.call(Api.OFFSET_FETCH, OFFSET_FETCH_VERSION, body))
+
+
+def offset_fetch_when_loaded(connection, group, topic, partitions):
+    """`offset_fetch`, retried as by a stock client: a coordinator loads its log after a startup,
+    an election or a restore. The connection has to lead to the coordinator's node."""
+
+    def response():
+        error, offsets = offset_fetch(connection, group, topic, partitions)
+        return None if error in COORDINATOR_NOT_READY else (error, offsets)
+
+    return until(response, f"the coordinator of {group} has loaded")

@@ -157,7 +157,8 @@ def test_a_rebuild_keeps_the_archive_its_floor_and_its_groups(args: Namespace, p
         assert "floor" in command(east, "topic", "delete", SAVED, "--yes", code=1)
         with east.connect() as link:
             for group, offset in (("audit", 50), ("ahead", len(HISTORY))):
-                assert groups.offset_fetch(link, group, TOPIC, [0]) == (0, {0: offset}), group
+                committed = groups.offset_fetch_when_loaded(link, group, TOPIC, [0])
+                assert committed == (0, {0: offset}), group
             assert Worker(link, TOPIC).take(1) == [(7, 7, 1)]
 
 

@@ -191,7 +191,8 @@ class Job:
 
 def progress(node: Highwater) -> list[int]:
     """The job's invoices and totals, and the order at which it resumes."""
-    _, offsets = groups.offset_fetch(node.connect(), "orders", "orders", [0])
+    error, offsets = groups.offset_fetch_when_loaded(node.connect(), "orders", "orders", [0])
+    assert error == 0
     return [*(len(read(node, it)) for it in Job.OUTPUTS), offsets[0]]
 
 

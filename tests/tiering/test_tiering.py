@@ -262,7 +262,8 @@ def test_a_restore_keeps_ids_settings_and_queues(args: Namespace, path: Path) ->
         with running(args, sets=SETTINGS) as copy:
             restore(copy, path, "--until", now_ms())
             assert read(copy) == LINES
-            assert groups.offset_fetch(copy.connect(), "readers", "jobs", [0]) == (0, {0: 400})
+            committed = groups.offset_fetch_when_loaded(copy.connect(), "readers", "jobs", [0])
+            assert committed == (0, {0: 400})
         fill(broker)
         wait_for(broker, "local_start", 800)
         with running(args, sets=[*settings(path), "topic.retention.ms=1"]) as new:
@@ -274,7 +275,8 @@ def test_a_restore_keeps_ids_settings_and_queues(args: Namespace, path: Path) ->
             assert read(new) == [*LINES, *LINES, "new"]
             successor = Worker(new.connect())
             assert successor.id == worker.id and successor.take(1) == [(7, 7, 1)]
-            assert groups.offset_fetch(new.connect(), "readers", "jobs", [0]) == (0, {0: 800})
+            committed = groups.offset_fetch_when_loaded(new.connect(), "readers", "jobs", [0])
+            assert committed == (0, {0: 800})
 
 
 def test_a_restore_needs_a_super_user_and_keeps_rights(args: Namespace, path: Path) -> None:

@@ -350,7 +350,7 @@ def test_cluster_recover_ends_records_and_offsets(args: Namespace, directory: Pa
         reads(cluster[1], "later")
         until(lambda: not ask(cluster[1], "list", "--topic", "__consumer_offsets"), "none is open")
         with cluster[1].connect() as connection:
-            assert groups.offset_fetch(connection, "t", "t", [0]) == (0, {0: -1})
+            assert groups.offset_fetch_when_loaded(connection, "t", "t", [0]) == (0, {0: -1})
 
 
 def test_librdkafka_awaits_a_pending_offset_while_it_gains_partitions(
