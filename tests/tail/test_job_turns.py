@@ -13,7 +13,7 @@ from kit.protocol import Api
 from kit.records import record_batch
 from kit.waiting import until
 from tail import many_topics
-from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, check, turn_meter
+from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, turn_meter
 
 pytestmark = MARKS
 ROUND_S = 0.5
@@ -22,8 +22,6 @@ HOUSEKEEPING = f"log_retention_check_interval_ms={int(ROUND_S * 1000)}"
 TABLES, PRODUCERS = 6, 10_000
 PIPELINED = 50
 TIERED = [f"topic-{it}" for it in range(2000)]
-# All logs stop their uploads in the turn of a claim. This is about twice its time.
-KNOWN_CLAIM_MS = 70
 
 
 class Node:
@@ -256,8 +254,7 @@ def test_the_requests_about_a_bucket_make_no_long_turn(args, directory):
         node.call("AcceptBucketLoss", topic=TIERED[0])
         node.call("PurgeBucket", topic=TIERED[0])
         node.measure("AttachTopic", attach)
-        claim_ms = node.meter.longest_ms(node.broker, claim)
-    check(claim_ms, KNOWN_CLAIM_MS)
+        node.measure("ClaimBucket", claim)
 
 
 def test_the_start_and_end_of_tiering_make_no_long_turn(args, directory):

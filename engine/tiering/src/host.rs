@@ -14,6 +14,7 @@ mod status;
 use std::collections::{BTreeSet, VecDeque};
 
 use highwater_base::disk::{DiskError, DiskRequest};
+use highwater_base::mutants::mutant;
 use highwater_base::prng::Prng;
 use highwater_base::{BufferSlice, Now, Offset};
 use highwater_store::{BACKGROUND_LOOKUP, LogId, Lookup, Store};
@@ -126,6 +127,10 @@ pub struct Tiering {
     work: Work,
     cache: Cache,
     holds: Holds,
+    /// See [`Tiering::pause`].
+    is_paused: bool,
+    /// The results that have arrived during a pause: at most one for each job or read under way.
+    postponed: VecDeque<Input>,
     /// The last renewal in the metadata. The owner sets it before each step.
     pub renewal: Renewal,
     /// The node writes nothing to the bucket before this time.
@@ -161,6 +166,8 @@ impl Tiering {
             work: Work::default(),
             cache: Cache::new(config.memory_bytes / 2),
             holds: Holds::default(),
+            is_paused: false,
+            postponed: VecDeque::new(),
             renewal: Renewal::default(),
             writes_from_ns: 0,
             outputs: Vec::new(),
@@ -214,6 +221,19 @@ impl Tiering {
         self.outputs.push(Output::Changed(log));
     }
 
+    /// Starts no job and applies no result until [`Tiering::unpause`]. The owner can then configure many
+    /// logs over several turns, and none of them acts on its former settings meanwhile.
+    pub fn pause(&mut self) {
+        self.is_paused = !mutant("O70");
+    }
+
+    /// Ends a pause, if there is one.
+    pub fn unpause(&mut self) {
+        if std::mem::take(&mut self.is_paused) {
+            self.work.round_ns = 0;
+        }
+    }
+
     /// Uploads the stable records of a log that is led here, without waiting for a full object.
     pub fn flush(&mut self, now: Now, log: LogId) {
         if let Some(leader) = self.work.logs.leader_mut(log) {
@@ -234,13 +254,20 @@ impl Tiering {
     /// When [`Input::Tick`] is due, unless [`Tiering::has_work`].
     #[inline]
     pub fn deadline_ns(&self) -> Option<u64> {
-        (!self.work.led.is_empty() || self.cache.bytes > 0).then_some(self.work.round_ns)
+        let is_in_use =
+            !self.work.led.is_empty() || self.cache.bytes > 0 || !self.postponed.is_empty();
+        (is_in_use && !self.is_paused).then_some(self.work.round_ns)
     }
 
     /// Whether another step should follow in the next turn.
     pub fn has_work(&self) -> bool {
+        if self.is_paused {
+            return false;
+        }
+
         let work = &self.work;
-        !work.checks.order.is_empty()
+        !self.postponed.is_empty()
+            || !work.checks.order.is_empty()
             || work.round.is_some()
             || match &work.reading {
                 Some(it) => it.pending.is_none(),
@@ -250,6 +277,13 @@ impl Tiering {
 
     /// Does a bounded amount of work, which includes at most one read of a local log.
     pub fn step(&mut self, now: Now, input: Input, store: &mut Store, disk: &mut Vec<DiskRequest>) {
+        let input = match input {
+            Input::Tick if self.is_paused => return,
+            Input::Tick => self.postponed.pop_front().unwrap_or(Input::Tick),
+            result if self.is_paused => return self.postponed.push_back(result),
+            result => result,
+        };
+
         self.cache.now = now;
         if now.reached(self.work.round_ns) {
             self.work.round_ns = now.plus_ms(self.config.check_ms);

@@ -50,8 +50,8 @@ pub(crate) struct Applied {
     pub decided_ms: Timestamp,
     /// The defaults of all topics may have changed.
     pub changes_settings: bool,
-    /// The record is about the bucket, which is not read-only after it.
-    pub leaves_bucket_writable: bool,
+    /// The record is about the bucket.
+    pub is_of_bucket: bool,
 }
 
 impl Applied {
@@ -67,8 +67,7 @@ impl Applied {
             effect: image.apply_at(offset, record),
             decided_ms,
             changes_settings: image.settings_version() != settings_version,
-            leaves_bucket_writable: matches!(record, MetadataRecord::Tier(_))
-                && image.tiers.archive.standing.read_only.is_none(),
+            is_of_bucket: matches!(record, MetadataRecord::Tier(_)),
         }
     }
 }

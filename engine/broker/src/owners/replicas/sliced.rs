@@ -56,12 +56,17 @@ impl Replicas {
                 applied.effect = Effect::None;
             }
         } else if applied.changes_settings
-            && (matches!(applied.effect, Effect::ReconfigureBroker)
-                || applied.leaves_bucket_writable)
+            && (matches!(applied.effect, Effect::ReconfigureBroker) || applied.is_of_bucket)
         {
-            // Other records that concern all logs, such as the loss of the bucket, apply at once.
+            // A record about nodes that changes a default applies at once.
             applied.changes_settings = false;
             follow_defaults(cx, backlog);
+
+            // All uploads have to stop at once, also those of the logs that wait for their slice.
+            let is_read_only = cx.core.image.tiers.archive.standing.read_only.is_some();
+            if applied.is_of_bucket && is_read_only && !backlog.jobs.is_empty() {
+                cx.core.tiers.pause();
+            }
         }
         self.apply(cx, applied);
     }
@@ -94,6 +99,10 @@ impl Replicas {
             if !job.partitions.is_empty() {
                 backlog.jobs.push_front(job);
             }
+        }
+
+        if backlog.jobs.is_empty() {
+            cx.core.tiers.unpause();
         }
     }
 

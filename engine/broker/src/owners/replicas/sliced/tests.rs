@@ -203,16 +203,8 @@ fn a_changed_default_reaches_the_last_log_before_it_counts_as_applied() {
 fn begin_configuration(node: &mut TestNode, key: &str, value: &str) -> Arc<TopicConfig> {
     let id = node.shard(0).core.topic_id_of("orders").unwrap();
     let config = vec![(key.to_owned(), value.to_owned())];
-    let batch = CommittedBatch {
-        first: 1,
-        records: Arc::new(vec![MetadataRecord::TopicConfig {
-            topic_id: id.0,
-            config,
-        }]),
-        decided_ms: node.now.wall_ms,
-    };
-    let MemoryHost { service, out, .. } = &mut node.cores[1].host;
-    service.on_message(node.now, CoreId(0), Message::Metadata(batch), out);
+    let topic_id = id.0;
+    begin_batch(node, MetadataRecord::TopicConfig { topic_id, config });
     config_in_force(node)
 }
 
@@ -235,11 +227,11 @@ fn a_setting_of_a_wide_topic_takes_effect_in_slices() {
 fn tiering_begins_in_slices() {
     let mut node = TestNode::new(2, &[("orders", PARTITIONS)]);
     assert!(!begin_configuration(&mut node, "remote.storage.enable", "true").is_tiered);
-    assert!(!node.shard(1).owners.metadata.backlog.jobs.is_empty());
+    assert!(has_backlog(&mut node));
 }
 
-fn is_deferred(record: MetadataRecord) -> bool {
-    let mut node = TestNode::new(2, &[("orders", PARTITIONS)]);
+/// Gives core 1 a batch of one record.
+fn begin_batch(node: &mut TestNode, record: MetadataRecord) {
     let batch = CommittedBatch {
         first: 1,
         records: Arc::new(vec![record]),
@@ -247,14 +239,51 @@ fn is_deferred(record: MetadataRecord) -> bool {
     };
     let MemoryHost { service, out, .. } = &mut node.cores[1].host;
     service.on_message(node.now, CoreId(0), Message::Metadata(batch), out);
+}
+
+fn has_backlog(node: &mut TestNode) -> bool {
     !node.shard(1).owners.metadata.backlog.jobs.is_empty()
 }
 
+/// The node has no bucket, so each of its jobs fails.
+fn failed_jobs(node: &mut TestNode) -> u64 {
+    let now = node.now;
+    let shard = node.shard(1);
+    shard.owners.bucket.figures(&shard.core, now).errors
+}
+
 #[test]
-fn uploads_are_allowed_in_slices_and_suspended_at_once() {
-    let (owner, phase, replaces) = ([1; 16], Phase::Active, None);
-    assert!(is_deferred(TierRecord::Owner { owner, phase }.into()));
-    assert!(!is_deferred(
-        ArchiveRecord::Claimed { owner, replaces }.into()
-    ));
+fn uploads_are_allowed_in_slices() {
+    let mut node = TestNode::new(2, &[("orders", PARTITIONS)]);
+    let (owner, phase) = ([1; 16], Phase::Active);
+    begin_batch(&mut node, TierRecord::Owner { owner, phase }.into());
+    assert!(has_backlog(&mut node));
+}
+
+#[test]
+fn no_log_uses_the_bucket_while_a_claim_reaches_the_logs_in_slices() {
+    let mut node = TestNode::new(2, &[("orders", PARTITIONS)]);
+    let (owner, phase) = ([1; 16], Phase::Active);
+    begin_batch(&mut node, TierRecord::Owner { owner, phase }.into());
+    node.settle();
+    begin_configuration(&mut node, "remote.storage.enable", "true");
+    while failed_jobs(&mut node) == 0 {
+        assert!(node.turn(1), "the logs read their heads");
+    }
+
+    let (owner, replaces) = ([2; 16], None);
+    while has_backlog(&mut node) {
+        node.turn(1);
+    }
+    let before = failed_jobs(&mut node);
+    assert!(before < ALL_OPEN[1], "some logs have yet to read theirs");
+    begin_batch(&mut node, ArchiveRecord::Claimed { owner, replaces }.into());
+
+    assert!(has_backlog(&mut node));
+    while has_backlog(&mut node) {
+        assert_eq!(failed_jobs(&mut node), before);
+        node.turn(1);
+    }
+    node.settle();
+    assert!(failed_jobs(&mut node) >= before + ALL_OPEN[1]);
 }
