@@ -503,6 +503,12 @@ impl Image {
         self.partitions
     }
 
+    /// Number of topics and partitions together: the rows of a response that lists them all.
+    #[must_use]
+    pub fn entry_count(&self) -> usize {
+        self.topic_count() + self.partition_count()
+    }
+
     /// Where the next topic's partitions start in the round over cores.
     #[must_use]
     pub fn next_core_slot(&self) -> u32 {

@@ -104,9 +104,9 @@ fn check_entries(entries: impl IntoIterator<Item = usize>) -> Result<(), DecodeE
 }
 
 /// Whether a list of topics and partitions is long enough to fail [`check_entries`]. It saves a usual
-/// produce or fetch one walk.
+/// request one walk.
 fn may_exceed_entries(arrived: &Arrived<'_>) -> bool {
-    /// The size of a topic without a name or partitions. A partition is larger.
+    /// The size of a topic without a name or partitions. No other entry is smaller.
     const ENTRY_BYTES_MIN: usize = 3;
 
     arrived.body().len() > REQUEST_ENTRIES_MAX * ENTRY_BYTES_MIN

@@ -165,8 +165,7 @@ impl<P: QueriedPartition> PartitionRows<P> {
             false
         });
 
-        let entries = core.image.topic_count() + core.image.partition_count();
-        let mut rows = PartitionRows::new(read, entries * ENTRY_BYTES);
+        let mut rows = PartitionRows::new(read, core.image.entry_count() * ENTRY_BYTES);
         rows.read_slice(core);
         rows
     }

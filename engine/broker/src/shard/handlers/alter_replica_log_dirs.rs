@@ -13,7 +13,7 @@ use highwater_wire::alter_replica_log_dirs::{
 use highwater_wire::array::UnreadArray;
 use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Encoded, Handled, Owners, REQUEST_ENTRIES_MAX, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, as_code, check_entries, may_exceed_entries};
 use crate::base::message::QueryResult;
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
@@ -29,8 +29,7 @@ struct Moves(VecDeque<(UnreadArray, Option<ErrorCode>)>);
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(AlterReplicaLogDirsRequest::parse)?;
-    // An entry takes more than a byte, so a usual request need not be walked for this.
-    if arrived.body().len() > REQUEST_ENTRIES_MAX {
+    if may_exceed_entries(arrived) {
         let topics = decoded.dirs.iter().flat_map(|it| it.topics);
         check_entries(topics.map(|topic| 1 + topic.partitions.len()))?;
     }

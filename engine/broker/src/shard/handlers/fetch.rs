@@ -36,7 +36,8 @@ const PARTITIONS_COUNTED: u64 = 4;
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(FetchRequest::parse)?;
     if may_exceed_entries(arrived) {
-        check_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
+        let topics = decoded.topics.iter();
+        check_entries(topics.map(|topic| topic.partitions.len().max(1)))?;
     }
     let (core, fetches) = (&mut *cx.core, &mut *cx.fetches);
     let request = arrived.request;

@@ -16,7 +16,7 @@ use highwater_wire::offset_fetch::{
 };
 
 use super::offset_commit::TOPIC_ID_FROM;
-use super::{Context, Encoded, Handled, Owners, REQUEST_ENTRIES_MAX, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, as_code, check_entries, may_exceed_entries};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::access::Access;
@@ -66,8 +66,7 @@ struct TopicRow {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetFetchRequest::parse)?;
-    // An entry takes at least a byte, so a usual request need not be walked for this.
-    if arrived.body().len() > REQUEST_ENTRIES_MAX {
+    if may_exceed_entries(arrived) {
         let single = decoded.topics.into_iter().flatten();
         let several = decoded.groups.iter().filter_map(|it| it.topics).flatten();
         let topics = single

@@ -65,12 +65,8 @@ fn expected_entries(core: &Core, requested: MetadataRequestTopic<'_>) -> usize {
     1 + topic.map_or(0, |it| it.partitions() as usize)
 }
 
-fn all_entries(image: &Image) -> usize {
-    image.topic_count() + image.partition_count()
-}
-
 pub(super) fn is_long(core: &Core, named: Option<Array<'_, MetadataRequestTopic<'_>>>) -> bool {
-    all_entries(&core.image) > SLICE_ENTRIES
+    core.image.entry_count() > SLICE_ENTRIES
         && named.is_none_or(|named| {
             let entries = named.iter().map(|it| expected_entries(core, it));
             named.len() > SLICE_ENTRIES || entries.sum::<usize>() > SLICE_ENTRIES
@@ -91,7 +87,7 @@ pub(super) fn begin(cx: &mut Context<'_>, request: &Request, decoded: &MetadataR
     // A name is kept in `unread` and in `seen`.
     let bytes = 2 * unread.bytes()
         + (topics.len() + unread.len()) * TOPIC_BYTES
-        + entries.min(all_entries(&cx.core.image)) * PARTITION_BYTES;
+        + entries.min(cx.core.image.entry_count()) * PARTITION_BYTES;
 
     let chosen = ChosenTopics {
         topics,
