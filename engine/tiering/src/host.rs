@@ -6,6 +6,7 @@ mod forecast;
 mod holds;
 mod jobs;
 mod leader;
+mod queue;
 mod reads;
 mod resuming;
 mod settings;
@@ -26,6 +27,7 @@ use crate::host::draft::Draft;
 use crate::host::holds::Holds;
 use crate::host::jobs::{CLEANINGS_MAX, HEAD_JOBS_MAX, Session, UPLOADS_MAX};
 use crate::host::leader::{Context, Leader, Stage};
+use crate::host::queue::Queue;
 use crate::owner::Renewal;
 
 pub use self::cache::Miss;
@@ -39,33 +41,6 @@ pub const READ_TICKET: u64 = BACKGROUND_LOOKUP + 1;
 pub const URGENT_READ_TICKET: u64 = BACKGROUND_LOOKUP - 1;
 const URGENT_OBJECTS: u64 = 32;
 const CHECKS_PER_STEP: usize = 32;
-
-/// A queue that has each log at most once, and the jobs that were started from it.
-#[derive(Debug, Default)]
-struct Queue {
-    order: VecDeque<LogId>,
-    members: BTreeSet<LogId>,
-    running: usize,
-}
-
-impl Queue {
-    fn push(&mut self, log: LogId) {
-        if self.members.insert(log) {
-            self.order.push_back(log);
-        }
-    }
-
-    fn pop(&mut self, running_max: usize) -> Option<LogId> {
-        self.order
-            .pop_front_if(|_| self.running < running_max)
-            .inspect(|log| _ = self.members.remove(log))
-    }
-
-    fn start(&mut self, job: Option<Job>, out: &mut Vec<Output>) {
-        self.running += usize::from(job.is_some());
-        out.extend(job.map(Output::Run));
-    }
-}
 
 #[derive(Debug)]
 enum Tiered {
@@ -267,11 +242,11 @@ impl Tiering {
 
         let work = &self.work;
         !self.postponed.is_empty()
-            || !work.checks.order.is_empty()
+            || !work.checks.is_empty()
             || work.round.is_some()
             || match &work.reading {
                 Some(it) => it.pending.is_none(),
-                None => work.may_draft(&self.config) && !work.uploads.order.is_empty(),
+                None => work.may_draft(&self.config) && !work.uploads.is_empty(),
             }
     }
 
@@ -415,7 +390,13 @@ impl Work {
             }
             self.checked.push(log);
             if leader.wants_to_write(cx) {
-                self.writes.push(log);
+                // Thousands of new leaders must not keep the commits of the others waiting.
+                match leader.stage {
+                    Stage::Open => self.writes.push(log),
+                    Stage::Closed | Stage::Comparing | Stage::Opening => {
+                        self.writes.push_aside(log)
+                    }
+                }
             }
             if leader.wants_to_read(cx) {
                 self.uploads.push(log);
