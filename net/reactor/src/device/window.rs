@@ -4,8 +4,8 @@
 //! next urgent write. At that point a slice takes twice as long as it does alone. So the window grows while
 //! slices are faster than that, and shrinks otherwise. Now and then a slice runs alone, as a *probe*.
 
-/// The unit in which the window is handed out.
-const SLICE_BYTES: usize = 256 << 10;
+/// The unit in which the window is handed out. A smaller one costs bulk too much throughput.
+const SLICE_BYTES: usize = 128 << 10;
 const LIMIT_BYTES_MIN: usize = 2 * SLICE_BYTES;
 const LIMIT_BYTES_MAX: usize = 64 << 20;
 /// A write moves the limit by its size divided by this.
