@@ -196,8 +196,8 @@ impl Tiering {
         self.outputs.push(Output::Changed(log));
     }
 
-    /// Starts no job and applies no result until [`Tiering::unpause`]. The owner can then configure many
-    /// logs over several turns, and none of them acts on its former settings meanwhile.
+    /// No leader starts a job or gets a result until [`Tiering::unpause`]. The owner can then configure
+    /// many logs over several turns, and none of them acts on its former settings meanwhile.
     pub fn pause(&mut self) {
         self.is_paused = !mutant("O70");
     }
@@ -390,12 +390,11 @@ impl Work {
             }
             self.checked.push(log);
             if leader.wants_to_write(cx) {
-                // Thousands of new leaders must not keep the commits of the others waiting.
-                match leader.stage {
-                    Stage::Open => self.writes.push(log),
-                    Stage::Closed | Stage::Comparing | Stage::Opening => {
-                        self.writes.push_aside(log)
-                    }
+                // Thousands of new, empty leaders must not keep the records of the others waiting.
+                if leader.stage == Stage::Open || leader.behind_since_ns.is_some() {
+                    self.writes.push(log);
+                } else {
+                    self.writes.push_aside(log);
                 }
             }
             if leader.wants_to_read(cx) {

@@ -1,6 +1,6 @@
 //! The logs that wait for one kind of work.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 
 use highwater_store::LogId;
 
@@ -11,10 +11,13 @@ use crate::host::jobs::{Job, Output};
 /// It has two lanes, which take turns. So a crowd in one lane delays the other by one job at a time.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    lanes: [VecDeque<LogId>; 2],
-    /// The lane whose turn it is.
-    next_lane: usize,
-    members: BTreeSet<LogId>,
+    /// Logs by the number of their arrival.
+    main: BTreeMap<u64, LogId>,
+    aside: BTreeMap<u64, LogId>,
+    is_turn_of_aside: bool,
+    /// The number of each queued log.
+    members: BTreeMap<LogId, u64>,
+    arrivals: u64,
     pub running: usize,
 }
 
@@ -23,19 +26,24 @@ impl Queue {
         self.members.is_empty()
     }
 
+    /// Queues a log in the main lane, or moves it there.
     pub fn push(&mut self, log: LogId) {
-        self.push_to(0, log);
+        let number = self.number_of(log);
+        self.aside.remove(&number);
+        self.main.insert(number, log);
     }
 
-    /// Queues a log in the second lane.
+    /// Queues a log in the second lane, unless it is queued already.
     pub fn push_aside(&mut self, log: LogId) {
-        self.push_to(1, log);
+        if !self.members.contains_key(&log) {
+            let number = self.number_of(log);
+            self.aside.insert(number, log);
+        }
     }
 
-    fn push_to(&mut self, lane: usize, log: LogId) {
-        if self.members.insert(log) {
-            self.lanes[lane].push_back(log);
-        }
+    fn number_of(&mut self, log: LogId) -> u64 {
+        self.arrivals += 1;
+        *self.members.entry(log).or_insert(self.arrivals)
     }
 
     pub fn pop(&mut self, running_max: usize) -> Option<LogId> {
@@ -43,12 +51,12 @@ impl Queue {
             return None;
         }
 
-        let mut lane = self.next_lane;
-        if self.lanes[lane].is_empty() {
-            lane = 1 - lane;
-        }
-        let log = self.lanes[lane].pop_front()?;
-        self.next_lane = 1 - lane;
+        let takes_aside = self.main.is_empty() || self.is_turn_of_aside && !self.aside.is_empty();
+        let (_, log) = match takes_aside {
+            true => self.aside.pop_first()?,
+            false => self.main.pop_first()?,
+        };
+        self.is_turn_of_aside = !takes_aside;
         self.members.remove(&log);
         Some(log)
     }
@@ -63,18 +71,34 @@ impl Queue {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_lanes_take_turns_and_each_log_is_queued_once() {
+    fn with_crowd() -> Queue {
         let mut queue = Queue::default();
         for log in 100..104 {
             queue.push_aside(LogId(log));
         }
-        for log in [1, 2, 1, 100] {
+        queue
+    }
+
+    fn order_of(mut queue: Queue) -> Vec<u32> {
+        let order = Vec::from_iter(std::iter::from_fn(|| queue.pop(1)).map(|log| log.0));
+        assert!(queue.is_empty());
+        order
+    }
+
+    #[test]
+    fn the_lanes_take_turns_and_each_log_is_queued_once() {
+        let mut queue = with_crowd();
+        for log in [1, 2, 1] {
             queue.push(LogId(log));
         }
+        queue.push_aside(LogId(2));
+        assert_eq!(order_of(queue), [1, 100, 2, 101, 102, 103]);
+    }
 
-        let order = std::iter::from_fn(|| queue.pop(1)).map(|log| log.0);
-        assert_eq!(Vec::from_iter(order), [1, 100, 2, 101, 102, 103]);
-        assert!(queue.is_empty());
+    #[test]
+    fn a_log_leaves_the_crowd_when_it_is_pushed_to_the_main_lane() {
+        let mut queue = with_crowd();
+        queue.push(LogId(103));
+        assert_eq!(order_of(queue), [103, 100, 101, 102]);
     }
 }
