@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 
 from kit import apache_kafka, mirrors
 from kit.cluster import Nodes
@@ -82,6 +82,8 @@ class Mirror(Workload):
 
     def start_load(self) -> None:
         self.copied: Progress = {("copied", *place): -1 for place in PLACES}
+        # A failover loses the commits that were not copied, so earlier payments may be read again.
+        self.billed_at_source: set[int] = set()
         self.stopping.clear()
         pay = partial(self.payer.run, compression_type="zstd")
         self.spawn(self.write, pay, self.bill)
@@ -103,10 +105,17 @@ class Mirror(Workload):
         with contextlib.closing(member(self.cluster)) as consumer:
             while not self.stopping.wait(0.1):
                 may_read = 2 * len(self.billed) < len(self.payer.committed)
-                if may_read and (message := consumer.poll(0)) and not message.error():
-                    self.billed.add(int(message.value()))
-                    with contextlib.suppress(KafkaException):
-                        consumer.store_offsets(message)
+                if not may_read or (message := consumer.poll(0)) is None:
+                    continue
+                if error := message.error():
+                    if error.code() != KafkaError._PARTITION_EOF:
+                        print("the billing consumer reports", error, flush=True)
+                    continue
+
+                self.billed.add(int(message.value()))
+                self.billed_at_source.add(int(message.value()))
+                with contextlib.suppress(KafkaException):
+                    consumer.store_offsets(message)
 
     def follow(self) -> None:
         def is_copying() -> bool:
@@ -155,7 +164,8 @@ class Mirror(Workload):
         assert rest and rest == unread(mirror.source), "the group goes on elsewhere"
         skipped = sorted(stored - billed - {*rest})
         assert billed and not skipped, f"the group read {len(billed)}, and skips {skipped[:20]}"
-        assert not billed & {*rest}, "the group repeats records"
+        assert self.billed_at_source, "the group has read nothing from the last source"
+        assert not self.billed_at_source & {*rest}, "the group repeats records"
         assert stored >= billed | {*rest} or set_aside, "librdkafka has read more than was copied"
         return self.payer.committed - stored - set_aside, self.payer.aborted & (stored | set_aside)
 
