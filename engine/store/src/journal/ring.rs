@@ -52,6 +52,8 @@ pub(super) struct Ring {
     pub lacks_zeros: bool,
     /// The blocks that are needed, or under way.
     pub used: Range<u64>,
+    /// A durable write of the journal or the ledger says that the blocks in front of this one are released.
+    pub durably_released: u64,
 }
 
 impl Ring {
@@ -62,6 +64,7 @@ impl Ring {
             zeroed: 0,
             lacks_zeros: false,
             used: 0..0,
+            durably_released: 0,
         }
     }
 
@@ -74,12 +77,20 @@ impl Ring {
     }
 
     /// The first block that there is no room for.
+    ///
+    /// A block is reused only after its release is durable. Otherwise a torn write could destroy both the
+    /// block and the record of its release, and startup would report the block as corrupt.
     pub fn limit(&self) -> u64 {
         match self.zeroed < self.blocks {
             true => self.zeroed,
             false if mutant("S75") => self.used.end + self.blocks,
-            false => self.used.start + self.blocks,
+            false if mutant("J13") => self.used.start + self.blocks,
+            false => self.durably_released + self.blocks,
         }
+    }
+
+    pub fn note_durable_release(&mut self, released: u64) {
+        self.durably_released = self.durably_released.max(released);
     }
 
     /// Where blocks lie in the file: in two places when they go round its end.
@@ -136,6 +147,7 @@ impl Store {
     fn begin_journal(&mut self, file: FileId) {
         self.journal.ring.state = State::Ready(file);
         self.journal.ring.used = FIRST_SEQUENCE..FIRST_SEQUENCE;
+        self.journal.ring.durably_released = FIRST_SEQUENCE;
         self.ledger.release_journal(FIRST_SEQUENCE);
     }
 

@@ -15,6 +15,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{Now, Offset};
 
 use super::JournalFigures;
+use super::ring::Ring;
 use crate::LedgerFlush;
 use crate::log::{Log, LogEnd, LogId};
 use crate::log_queue::LogQueue;
@@ -120,6 +121,13 @@ impl Settling {
     pub(super) fn has_memory_for(&self, state: &Log) -> bool {
         let others = self.sums.pinned_bytes - state.journalled.pinned_bytes;
         others + state.unsettled_capacity() <= self.sums.pinned_bytes_max
+    }
+
+    /// An append found no room. A full journal cannot record a release itself, so the ledger has to.
+    pub(super) fn note_no_room(&mut self, ring: &Ring) {
+        if ring.durably_released < ring.used.start {
+            self.wanted = self.wanted.max(ring.used.start);
+        }
     }
 
     /// All that a log has is in the journal now, the last of it in these blocks.
@@ -282,6 +290,7 @@ impl Store {
         let settling = &mut self.journal.settling;
         if let Some((_, released)) = settling.confirming.take_if(|it| it.0 <= flush) {
             settling.confirmed = released;
+            self.journal.ring.note_durable_release(released);
         }
     }
 }

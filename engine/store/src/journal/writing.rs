@@ -5,6 +5,7 @@
 //! in which they were issued: so no entry rests on a write into a segment that is still under way.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::rc::Rc;
 
 use highwater_base::disk::{DiskError, DiskOperation, WriteClass};
@@ -43,6 +44,8 @@ pub(super) struct Flight {
     blocks_max: u64,
     is_urgent: bool,
     pub first_block: u64,
+    /// The release that its blocks record.
+    released: u64,
     pub issued_ns: u64,
     requests_left: usize,
     written_bytes: usize,
@@ -66,7 +69,8 @@ impl Writes {
         self.under_way.front()
     }
 
-    fn begin(&mut self, now: Now, first_block: u64, blocks_max: u64) -> Flight {
+    /// A write behind the blocks that are in use.
+    fn begin(&mut self, now: Now, used: Range<u64>, blocks_max: u64) -> Flight {
         let alike = self
             .ended
             .iter()
@@ -82,7 +86,8 @@ impl Writes {
             buffer: emptied.unwrap_or_else(|| Rc::new(fresh())),
             blocks_max,
             is_urgent: false,
-            first_block,
+            first_block: used.end,
+            released: used.start,
             issued_ns: now.monotonic_ns,
             requests_left: 0,
             written_bytes: 0,
@@ -126,10 +131,8 @@ impl Store {
             && let Some(blocks_max) = self.next_flight_blocks()
         {
             self.prepare_journal(now);
-            let mut flight = self
-                .journal
-                .writes
-                .begin(now, self.journal.ring.used.end, blocks_max);
+            let used = self.journal.ring.used.clone();
+            let mut flight = self.journal.writes.begin(now, used, blocks_max);
             self.journal.ring.used.end = self.fill(now, &mut flight);
             if flight.ends.is_empty() {
                 // Logs that still wait need a longer write.
@@ -160,7 +163,7 @@ impl Store {
             core: self.config.core,
             run: self.ledger.run(),
             sequence,
-            released: self.journal.ring.used.start,
+            released: flight.released,
             completed: self
                 .journal
                 .writes
@@ -174,15 +177,19 @@ impl Store {
             let Some(state) = self.logs.live(log) else {
                 continue;
             };
-            let fitting = state.appends_to_journal(share).and_then(|appends| {
-                let end = state.journal_end_with(appends, &encoder);
-                (end <= limit && self.journal.settling.has_memory_for(state))
-                    .then_some((appends, end))
-            });
-            let Some((appends, end)) = fitting else {
+            let Some(appends) = state
+                .appends_to_journal(share)
+                .filter(|_| self.journal.settling.has_memory_for(state))
+            else {
                 self.group_commit.dirty.push(log);
                 continue;
             };
+            let end = state.journal_end_with(appends, &encoder);
+            if end > limit {
+                self.journal.settling.note_no_room(&self.journal.ring);
+                self.group_commit.dirty.push(log);
+                continue;
+            }
             if end > sequence + flight.blocks_max {
                 self.journal.writes.waiting.push(log);
                 break;
@@ -278,6 +285,7 @@ impl Store {
         {
             let flight = self.journal.writes.under_way.pop_front();
             let mut flight = flight.expect("looked at just now");
+            self.journal.ring.note_durable_release(flight.released);
             self.group_commit
                 .note_time(now, flight.issued_ns, flight.written_bytes);
             for (log, end) in flight.ends.drain(..) {

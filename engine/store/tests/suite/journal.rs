@@ -231,27 +231,58 @@ fn a_write_of_the_journal_counts_when_those_before_it_do() {
     assert_eq!(world.store.durable_end(logs[0]), Offset(4));
 }
 
-#[test]
-fn blocks_stay_while_their_segments_are_not_written() {
-    let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
-    let of_journal = |world: &World| {
-        world
-            .pending
-            .iter()
-            .position(|request| match request.operation {
-                DiskOperation::Write { file, .. } => world
-                    .store
-                    .file_name(file)
-                    .is_some_and(|name| name.path == JOURNAL),
-                _ => false,
-            })
-    };
-    for _ in 0..90 {
-        append_to_all(&mut world, &logs);
-        while let Some(at) = of_journal(&world) {
+/// The place of the first pending write of the journal.
+fn journal_write(world: &World) -> Option<usize> {
+    let is_of_journal = |request| written(world, request).is_some_and(|it| it.0 == JOURNAL);
+    world.pending.iter().position(is_of_journal)
+}
+
+/// Appends for so many turns, in which only the writes of the journal complete.
+fn rounds_with_stalled_segments(world: &mut World, logs: &[LogId], count: usize) {
+    for _ in 0..count {
+        append_to_all(world, logs);
+        while let Some(at) = journal_write(world) {
             world.execute(at);
         }
     }
+}
+
+#[test]
+fn a_torn_write_into_a_full_journal_is_no_corruption() {
+    let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
+    rounds_with_stalled_segments(&mut world, &logs, 64);
+    let figures = world.store.journal_figures();
+    assert_eq!(figures.used_bytes, figures.size_bytes);
+    world.settle();
+    assert!(world.store.journal_figures().used_bytes < figures.size_bytes);
+
+    // The journal is used again, without the help of a timer.
+    for _ in 0..2 {
+        world.settle();
+        append_to_all(&mut world, &logs);
+        if journal_write(&world).is_some() {
+            break;
+        }
+    }
+    let write = &world.pending[journal_write(&world).expect("the journal has room again")];
+    let DiskOperation::Write { offset, .. } = write.operation else {
+        unreachable!("it is a write");
+    };
+
+    // The power fails during that write, which leaves neither the old block nor the new one.
+    world.disk.flip(JOURNAL, offset / 4096, 999);
+    let (found, _) = verify(&world.disk);
+    let kinds = found.kinds();
+    assert!(!kinds.contains(&"journal-block"), "{kinds:?}");
+    let acknowledged = world.store.committed_end(logs[0]);
+    let (_, report) = after_power_loss(&mut world, Quorum::OfOne);
+    assert_eq!((report.end, report.holes), (acknowledged, vec![]));
+}
+
+#[test]
+fn blocks_stay_while_their_segments_are_not_written() {
+    let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
+    rounds_with_stalled_segments(&mut world, &logs, 90);
     let acknowledged = world.store.committed_end(logs[0]);
     assert_eq!(
         after_power_loss(&mut world, Quorum::OfOne).1.end,
