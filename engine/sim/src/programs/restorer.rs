@@ -1,6 +1,6 @@
 //! Restores a bucket, and compares what `read_committed` consumers get from the two clusters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use highwater_base::prng::Prng;
@@ -183,14 +183,42 @@ impl Contents {
     }
 }
 
-/// The operator's command is killed at times, and run again. `None` if the bucket has no catalog yet.
-pub async fn restore(scene: Shared, seed: u64) -> Option<Report> {
-    let mut prng = Prng::new(seed);
-    let bucket = Link::new(&scene, None, prng.next_u64());
-    let options = Options {
+/// The partition of a reported loss, if that says that the partition has no head at all.
+fn absent_partition(loss: &str) -> Option<&str> {
+    let (_, rest) = loss.split_once("any records: ")?;
+    Some(rest.split_once(" is missing from the bucket")?.0)
+}
+
+/// Restores the bucket. `None` if it has no catalog yet.
+///
+/// A restore tells a new partition from one that has lost its heads by the wall clock. After a jump of
+/// that clock it may ask for `--accept-loss`, but only for partitions that never had a head.
+pub async fn restore(scene: Shared, seed: u64, had_wrong_clock: bool) -> Option<Report> {
+    let with_head = BTreeSet::from_iter(scene.borrow().bucket.partitions.keys().cloned());
+    let mut options = Options {
         replication_factor: Some(scene.borrow().shape.nodes as i32),
         ..Options::default()
     };
+    let report = run_command(scene, seed, &mut options, had_wrong_clock).await?;
+
+    if options.accepts_loss {
+        for loss in &report.losses {
+            let is_new = absent_partition(loss).is_some_and(|it| !with_head.contains(it));
+            assert!(is_new, "the restore lacks {loss}");
+        }
+    }
+    Some(report)
+}
+
+/// The operator's command is killed at times, and run again.
+async fn run_command(
+    scene: Shared,
+    seed: u64,
+    options: &mut Options,
+    may_accept_absence: bool,
+) -> Option<Report> {
+    let mut prng = Prng::new(seed);
+    let bucket = Link::new(&scene, None, prng.next_u64());
     loop {
         let is_disturbed = scene.borrow().is_busy;
         let client = connect(&scene).await;
@@ -199,7 +227,7 @@ pub async fn restore(scene: Shared, seed: u64) -> Option<Report> {
                 &client,
                 &bucket,
                 Source::read::<Lan>(&bucket, &[], None).await?,
-                &options,
+                options,
             )
             .await
         };
@@ -219,10 +247,11 @@ pub async fn restore(scene: Shared, seed: u64) -> Option<Report> {
         if error.contains("has no catalog") {
             return None;
         }
+        options.accepts_loss |= may_accept_absence && absent_partition(&error).is_some();
         if error.contains("already owns a bucket")
             && let Ok(source) = Source::read::<Lan>(&bucket, &[], None).await
         {
-            return highwater_restore::plan(&source, &options).ok();
+            return highwater_restore::plan(&source, options).ok();
         }
         Lan::sleep(Duration::from_millis(100)).await;
     }

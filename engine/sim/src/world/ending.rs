@@ -209,6 +209,14 @@ impl World {
         shards.all(|(_, shard)| shard.store().are_segments_named())
     }
 
+    fn are_logs_durable(&self) -> bool {
+        self.machines.services().all(|(_, shard)| {
+            let (store, logs) = (shard.store(), shard.replicated_logs());
+            logs.into_iter()
+                .all(|(_, log)| store.durable_end(log) >= store.log_end(log))
+        })
+    }
+
     /// A copy of a disk, with the journal written to the segments.
     pub(super) fn replayed_disk(&mut self, node: usize) -> SimDisk {
         let mut disk: SimDisk = self.machines.disk(node).clone();
@@ -223,6 +231,8 @@ impl World {
         self.pass(1_100 * MS);
         self.settle("all segments have their names", World::are_segments_named);
         self.settle("replicas are equal", World::are_replicas_equal);
+        // A disk's stall may outlast the other faults, while the other replicas commit.
+        self.settle("all records are durable", World::are_logs_durable);
         let extents = self.logs();
         let mut logs: BTreeMap<Partition, Vec<BatchHeader>> = BTreeMap::new();
         let mut history: BTreeMap<i64, BatchHeader> = BTreeMap::new();

@@ -216,6 +216,7 @@ impl World {
         // Nothing expires in the second world, whose clocks begin where those of the first one did.
         plan.without.insert(Kind::ClockJumps);
         let transactions = std::mem::take(&mut self.scene.borrow_mut().oracle.transactions);
+        let had_wrong_clock = self.counts().wrong_clocks > 0;
         drop(self);
         let mut world = World::new(&plan, shape, prng);
         world.machines.wall_ms_max = world.machines.now().wall_ms;
@@ -227,7 +228,7 @@ impl World {
         let restored_records = world
             .run_to_end(
                 "the bucket is restored",
-                |it| restorer::restore(it, seed),
+                |it| restorer::restore(it, seed, had_wrong_clock),
                 1 + prng.below(1_500),
             )
             .map_or(0, |report| {
