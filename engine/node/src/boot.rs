@@ -315,6 +315,40 @@ fn describe_ledgers(ledgers: &LedgerImage, superblock: &Superblock) {
     }
 }
 
+/// The key and the address of each listener for clients. No two overlap, nor any with `for_nodes`.
+pub(crate) fn listener_addresses(
+    config: &NodeConfig,
+    for_nodes: Option<SocketAddr>,
+) -> Result<Vec<(String, SocketAddr)>, BootError> {
+    let mut found: Vec<(String, SocketAddr)> = Vec::new();
+    for (name, settings) in config.listeners() {
+        let key = if config.listener.contains_key(name) {
+            format!("listener.{name}.address")
+        } else {
+            "listen".into()
+        };
+        let address = configuration::resolve(&settings.address).ok_or_else(|| {
+            BootError::of(config.refusal(&key, &settings.address, LISTEN_ALLOWED))
+        })?;
+
+        // The kernel reports this only when the second socket begins to listen.
+        let overlaps = |it: &SocketAddr| {
+            it.port() == address.port()
+                && (it.ip() == address.ip()
+                    || it.ip().is_unspecified()
+                    || address.ip().is_unspecified())
+        };
+        let mut taken = found.iter().map(|(_, other)| other).chain(&for_nodes);
+        if address.port() != 0 && taken.any(overlaps) {
+            return Err(BootError(format!(
+                "{key}: this node uses {address} twice; choose another port"
+            )));
+        }
+        found.push((key, address));
+    }
+    Ok(found)
+}
+
 /// Takes the addresses of a node; the first is the one of `listen`, with its port. `for_nodes` is where the
 /// other nodes of its cluster reach it: then nobody listens for clients before it has joined.
 ///
@@ -334,27 +368,7 @@ pub fn hold_addresses(
         waits_for_service: for_nodes.is_some(),
     };
     let mut bound = Vec::new();
-    for (name, settings) in config.listeners() {
-        let key = if config.listener.contains_key(name) {
-            format!("listener.{name}.address")
-        } else {
-            "listen".into()
-        };
-        let address = configuration::resolve(&settings.address).ok_or_else(|| {
-            BootError::of(config.refusal(&key, &settings.address, LISTEN_ALLOWED))
-        })?;
-        // The kernel reports this only when the second socket begins to listen.
-        let overlaps = |it: &SocketAddr| {
-            it.port() == address.port()
-                && (it.ip() == address.ip()
-                    || it.ip().is_unspecified()
-                    || address.ip().is_unspecified())
-        };
-        if bound.iter().chain(&for_nodes).any(overlaps) {
-            return Err(BootError(format!(
-                "{key}: this node uses {address} twice; choose another port"
-            )));
-        }
+    for (key, address) in listener_addresses(config, for_nodes)? {
         bound.push(
             held.bind(listener(address, Deal::RoundRobin))
                 .map_err(|error| BootError(format!("{key}: {error}")))?,

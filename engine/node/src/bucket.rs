@@ -27,7 +27,7 @@ pub(crate) fn open(config: &NodeConfig) -> Result<Objects, String> {
 }
 
 /// A `[bucket.NAME]` inherits only the region, so the node's own keys never go to another store.
-fn open_named(config: &NodeConfig, name: &str) -> Result<Objects, BootError> {
+pub(crate) fn open_named(config: &NodeConfig, name: &str) -> Result<Objects, BootError> {
     let table = &config.bucket[name];
     let get = |key: &str| table.get(key).cloned().unwrap_or_default();
     let location = Location {

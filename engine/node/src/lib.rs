@@ -30,6 +30,7 @@ mod quarantine_count;
 pub mod security;
 pub mod serve;
 mod spares;
+pub mod startup_check;
 mod stored_metadata;
 mod systemd;
 pub mod tier_tool;

@@ -11,11 +11,12 @@ use clap::{Args, ColorChoice, CommandFactory, Parser, Subcommand};
 use clap_complete::CompleteEnv;
 use clap_complete::env::Shells;
 use highwater_cli_base::schemas::decoder;
+use highwater_meta::config::NodeConfig;
 use highwater_node::cluster_format::{self, FormatArgs, JoinArgs};
 use highwater_node::cluster_recover::{self, RecoverArgs};
 use highwater_node::{
-    configuration, dev, doctor, log_tool, logging, mirror_tool, output, security, serve, tier_tool,
-    tune, watchdog,
+    configuration, dev, doctor, log_tool, logging, mirror_tool, output, security, serve,
+    startup_check, tier_tool, tune, watchdog,
 };
 use highwater_reactor::{Ending, Pulse};
 
@@ -152,6 +153,10 @@ struct ServeArgs {
     /// Some nodes of the cluster, separated by commas, in the same order on all nodes.
     #[arg(long, value_name = "HOST[:PORT]")]
     seeds: Option<String>,
+    /// Only check the configuration and the files that it names, and exit with 1 if a node would
+    /// reject them. This writes nothing and opens no port.
+    #[arg(long)]
+    check: bool,
     /// For `highwater dev`, whose nodes must not outlive it.
     #[arg(long, hide = true)]
     end_with_parent: bool,
@@ -170,6 +175,11 @@ fn parse_pair(text: &str) -> Result<(String, String), String> {
 }
 
 impl ServeArgs {
+    fn load(&self) -> Result<NodeConfig, String> {
+        configuration::load(self.config.as_deref(), &self.pairs())
+            .map_err(|error| error.to_string())
+    }
+
     fn pairs(&self) -> Vec<(String, String)> {
         let mut pairs = self.sets.clone();
         let mut flag = |key: &str, value: Option<String>| {
@@ -193,22 +203,34 @@ impl ServeArgs {
     }
 }
 
-fn run_serve(args: &ServeArgs) -> Result<(), String> {
-    if args.end_with_parent {
-        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
-            .map_err(|error| error.to_string())?;
-    }
-    let config = configuration::load(args.config.as_deref(), &args.pairs())
-        .map_err(|error| error.to_string())?;
-    let watchdog = watchdog::start(&config);
-    logging::install(&config.log_level, config.log_format)?;
-    let pulse = watchdog::or_without(watchdog);
+fn log_warnings(config: &NodeConfig) {
     for name in &config.unknown_variables {
         tracing::warn!(%name, "environment variable ignored: it names no configuration key");
     }
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
+}
+
+fn check_configuration(args: &ServeArgs) -> Result<(), String> {
+    let config = args.load()?;
+    logging::install(&config.log_level, config.log_format)?;
+    log_warnings(&config);
+    startup_check::check(&config).map_err(|error| error.to_string())?;
+    logging::print("The configuration is valid.");
+    Ok(())
+}
+
+fn run_serve(args: &ServeArgs) -> Result<(), String> {
+    if args.end_with_parent {
+        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
+            .map_err(|error| error.to_string())?;
+    }
+    let config = args.load()?;
+    let watchdog = watchdog::start(&config);
+    logging::install(&config.log_level, config.log_format)?;
+    let pulse = watchdog::or_without(watchdog);
+    log_warnings(&config);
     let data_dir = config.data_dir.clone();
     let ready = |_, line: Option<&str>| {
         tune::warn_without_lazytime(&data_dir);
@@ -274,6 +296,7 @@ fn main() -> ExitCode {
     let cli: Cli = highwater_cli::parse_arguments();
     highwater_cli::set_color(cli.color);
     match cli.command {
+        Command::Serve(args) if args.check => report(check_configuration(&args)),
         Command::Serve(args) => report(run_serve(&args)),
         Command::DecodeRecords(args) => {
             highwater_reactor::close_inherited_descriptors();

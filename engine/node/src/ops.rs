@@ -90,7 +90,7 @@ pub(crate) fn start_console(
 }
 
 /// The checked settings of the console's decoder; `None` without a source of schemas.
-fn decoder(config: &NodeConfig) -> Result<Option<DecoderArguments>, String> {
+pub(crate) fn decoder(config: &NodeConfig) -> Result<Option<DecoderArguments>, String> {
     let path = |key, value: &str| {
         if value.is_empty() {
             String::new()

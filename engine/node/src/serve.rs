@@ -136,7 +136,7 @@ fn open_data_dir(
 }
 
 /// The configuration as this machine can run it, and its shards.
-fn fit_machine(config: &NodeConfig) -> Result<(NodeConfig, CpuChoice), BootError> {
+pub(crate) fn fit_machine(config: &NodeConfig) -> Result<(NodeConfig, CpuChoice), BootError> {
     let cpus = CpuChoice::of_node(config, &config.data_dir);
     tracing::info!("{cpus}");
     let cores = cpus.cores;
@@ -236,13 +236,19 @@ fn cluster_file_of(config: &NodeConfig) -> Result<Option<ClusterFile>, BootError
         }
         Ok(_) | Err(_) => {}
     }
+    reject_direct_ports(config)?;
+    Ok(Some(file))
+}
+
+/// For a member of a cluster.
+pub(crate) fn reject_direct_ports(config: &NodeConfig) -> Result<(), BootError> {
     if config.advertise == Advertise::Core {
         return Err(BootError(
             "advertise = \"core\" works only on a standalone node; in a cluster use \"node\""
                 .to_owned(),
         ));
     }
-    Ok(Some(file))
+    Ok(())
 }
 
 /// Metrics and health over HTTP, if they are wanted. Recovery can take a while: `/ready` shows it. The
