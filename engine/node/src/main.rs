@@ -103,6 +103,9 @@ enum Command {
     /// a load that does not wait for it.
     #[command(subcommand, after_help = highwater_bench::HELP)]
     Bench(highwater_bench::BenchCommand),
+    /// Restart the outdated pods of the Helm chart one at a time, and grow their volumes. The chart
+    /// runs this in a pod of its own.
+    KubernetesUpdater(highwater_kubernetes::UpdaterArgs),
     /// Decode records for a node's console.
     #[command(hide = true)]
     DecodeRecords(decoder::DecoderArguments),
@@ -340,6 +343,7 @@ fn main() -> ExitCode {
         Command::Cluster(ClusterCommand::Client(command)) => highwater_cli::run_cluster(command),
         Command::Client(command) => highwater_cli::run(command),
         Command::Bench(command) => highwater_bench::run(command),
+        Command::KubernetesUpdater(args) => report(highwater_kubernetes::run(&args)),
     }
 }
 

@@ -179,8 +179,13 @@ pub const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "highwater-kubernetes",
+        &["highwater-cli-base", "highwater-http", "highwater-tls"],
+    ),
+    (
         "highwater-node",
         &[
+            "highwater-kubernetes",
             "highwater-http",
             "highwater-gssapi",
             "highwater-mirror",
