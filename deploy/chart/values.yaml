@@ -1,7 +1,8 @@
 # docs/kubernetes.md has the procedures. All objects are named after the release.
 
 # 1 is a standalone node, and a cluster has 3 or more. The pod NAME-0 is node 1.
-replicas: 3
+# null = as installed, or else 3. So an upgrade that omits this value removes no node.
+replicas: null
 # The pods can mount the certificates of this many nodes. Changing it restarts them in turn.
 replicasMax: 12
 # "" = the namespace. It cannot change later.
@@ -11,6 +12,8 @@ image:
   repository: highwater
   # "" = the chart's appVersion.
   tag: ""
+  # Pins the image, as in sha256:0123...
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
@@ -19,14 +22,23 @@ config:
   # True is better where the kubelet's CPU manager is static, and the cores are the pod's own.
   pin_cores: false
 
+# True leaves out the job that checks the node's settings before an upgrade.
+skipSettingsCheck: false
+
 # A node takes its cores from the CPU limit, and fits its caches into the memory limit.
+# To run without a CPU limit, set limits.cpu to 0, and requests.cpu to the number of cores.
 resources:
   limits: {cpu: 2, memory: 1Gi}
 
 storage:
-  size: 100Gi
-  # "" = the default class.
+  # "" = as installed, or else 100Gi. It can grow later, if the storage class allows that.
+  size: ""
+  # "" = as installed, or else the default class.
   className: ""
+  # A size at installation gives the journal a volume of its own. It needs 64 MiB for each core.
+  journal:
+    size: ""
+    className: ""
 
 security:
   # TLS on all ports, logins and ACLs. It cannot change later.
@@ -47,6 +59,8 @@ external:
   # A pod advertises POD.DOMAIN.
   domain: ""
   port: 9095
+  # Not 0: node ports replace the load balancers. NAME-0 gets this port, NAME-1 the next, and so on.
+  firstNodePort: 0
   annotations: {}
   sourceRanges: []
 
@@ -69,6 +83,10 @@ monitoring:
 minReadySeconds: 35
 # False lets pods share a machine, which is only for tests.
 onePodPerMachine: true
+# True gives the nodes their machine's network. The Restricted and Baseline security standards forbid it.
+hostNetwork: false
+# The user and group of all pods. "assigned" leaves both to the platform, as OpenShift requires.
+userId: 65532
 # The runtimes' default profiles refuse io_uring, so the node uses epoll. For io_uring, put seccomp.json on
 # every machine, and name it: {type: Localhost, localhostProfile: ...}.
 seccompProfile: {type: RuntimeDefault}
@@ -78,7 +96,11 @@ serviceAccountName: ""
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
+affinity: {}
+podLabels: {}
 podAnnotations: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+# Replaces podAnnotations for the updater and the jobs. A job cannot end beside the sidecar of a service mesh.
+helperPodAnnotations: {}

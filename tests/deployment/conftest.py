@@ -3,11 +3,14 @@
 import os
 from argparse import Namespace
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+from deployment.kubelet import Kubelet
+from deployment.release import Release
 from deployment.runtime import Runtime
-from kit import machine
+from kit import kubernetes, machine
 from kit.hosts import Hosts
 from packager import archives, image
 
@@ -25,3 +28,19 @@ def runtime(built: archives.Build) -> Runtime:
     work = built.tree.parent
     (work / "unpacked").mkdir()
     return Runtime(image.unpack(image.pack(built, work, work), work / "unpacked"), Hosts())
+
+
+@pytest.fixture
+def distribution() -> kubernetes.Distribution:
+    return kubernetes.NEWEST
+
+
+@pytest.fixture(name="it")
+def release(
+    args: Namespace, runtime: Runtime, directory: Path, distribution: kubernetes.Distribution
+) -> Iterator[Release]:
+    with (kubernetes.control_plane(directory, distribution) as api,
+          Kubelet(api, runtime, directory) as kubelet):
+        yield Release(args.binary, kubelet)
+        failed = [it.name for it in kubelet.nodes if it.process.poll() and not it.is_killed]
+        assert not failed, "a node has failed"

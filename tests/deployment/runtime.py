@@ -35,6 +35,8 @@ class Member:
     command: list[str] = field(default_factory=list)
     # By their paths in the container.
     mounts: dict[str, Path] = field(default_factory=dict)
+    # Replaces the image's user and group.
+    user: int | None = None
 
 
 class Container(Node):
@@ -70,12 +72,13 @@ class Runtime:
         entry_point, *command = self.process["args"]
         binds = {"/etc/resolv.conf": self.bundles / "resolv.conf"} | member.mounts
         network = {"type": "network", "path": f"/run/netns/{member.names[0]}"}
+        user = {"uid": member.user, "gid": member.user} if member.user else self.process["user"]
         return {
             "ociVersion": "1.0.2",
             "root": {"path": str(self.root), "readonly": True},
             "process": {
                 "args": [entry_point, *(member.command or command)], "cwd": "/",
-                "user": self.process["user"], "capabilities": {}, "noNewPrivileges": True,
+                "user": user, "capabilities": {}, "noNewPrivileges": True,
                 "env": [f"{name}={value}" for name, value in variables.items()],
             },
             "mounts": [
@@ -102,7 +105,7 @@ class Runtime:
 
     def start(self, member: Member, volume: Path, profile: Any) -> Container:
         volume.mkdir(exist_ok=True)
-        shutil.chown(volume, USER, USER)
+        shutil.chown(volume, member.user or USER, member.user or USER)
         member.mounts[DATA_DIR] = volume
         return Container(self._command(member, profile), member.names[0])
 

@@ -1,6 +1,7 @@
 """What these tests need. A private network reaches no server, so downloads come before the test."""
 
 import sys
+from dataclasses import dataclass
 
 from kit import environments, kubernetes, packages
 from kit.binary import ROOT
@@ -9,9 +10,12 @@ from suite import needs
 from suite.needs import Package
 
 
+@dataclass(frozen=True)
 class Kubernetes(needs.CondaPackage):
+    distribution: kubernetes.Distribution
+
     def provide(self) -> None:
-        kubernetes.install()
+        self.distribution.install()
 
 
 class ComposeSchema(needs.Downloads):
@@ -26,7 +30,10 @@ class BareDebian(needs.Downloads):
         packages.run([*needs.ROOT_USER.wrapper(), sys.executable, "-Bc", code], cwd=ROOT / "tests")
 
 
-KUBERNETES = Kubernetes("Helm and Kubernetes", kubernetes.HELM)
+KUBERNETES, OLDEST_KUBERNETES = (
+    Kubernetes(f"Helm and Kubernetes {it.version}", it.program("helm"), it)
+    for it in (kubernetes.NEWEST, kubernetes.OLDEST)
+)
 COMPOSE_SCHEMA = ComposeSchema("the schema of Compose files", "compose")
 HOSTS = (needs.ROOT_USER, needs.PRIVATE_NETWORK, needs.IP)
 ARCHIVE = (Package("objcopy", "binutils"), Package("xz", "xz-utils"))

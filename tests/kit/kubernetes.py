@@ -6,6 +6,7 @@ import secrets
 import ssl
 import urllib.request
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -14,20 +15,41 @@ from kit.hosts import SUBNET
 from kit.server import Server
 from kit.token_issuer import openssl
 
-PROGRAMS = packages.TOOLS / "kubernetes-1.34.3" / "bin"
-HELM = PROGRAMS / "helm"
-URL, NAMESPACE = "https://127.0.0.1:6443", "streaming"
+PORT, NAMESPACE = 6443, "streaming"
+URL = f"https://127.0.0.1:{PORT}"
+# The address at which pods reach the API server.
+SERVICE_HOST = f"{SUBNET}.1"
 CORE = f"api/v1/namespaces/{NAMESPACE}"
-CONTROLLERS = "statefulset,job,serviceaccount,disruption,garbagecollector,pvc-protection"
+CONTROLLERS = ("statefulset,deployment,replicaset,job,serviceaccount,disruption,garbagecollector,"
+               "pvc-protection")
 
 
-def install() -> None:
-    packages.conda_install(HELM, "kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd",
-                           "kubernetes-helm=4.2.0")
+@dataclass(frozen=True)
+class Distribution:
+    """A version of Kubernetes, and the version of Helm that is used with it."""
+
+    version: str
+    helm_version: str
+    feature_gates: str = ""
+
+    def program(self, name: str) -> Path:
+        return packages.TOOLS / f"kubernetes-{self.version}" / "bin" / name
+
+    def install(self) -> None:
+        packages.conda_install(
+            self.program("helm"), f"kubernetes-server={self.version}",
+            f"kubernetes-client={self.version}", "etcd", f"kubernetes-helm={self.helm_version}")
+
+
+NEWEST = Distribution("1.34.3", "4.2.0", "PodTopologyLabelsAdmission=true")
+# Of the versions that the chart allows, this is the oldest that conda-forge has.
+OLDEST = Distribution("1.29.4", "3.19.0")
+HELM = NEWEST.program("helm")
 
 
 class Api:
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, distribution: Distribution) -> None:
+        self.distribution, self.certificate = distribution, directory / "apiserver.crt"
         self.token, self.file = secrets.token_hex(), directory / "kubeconfig"
         self.tls = ssl._create_unverified_context()
         entries = {
@@ -50,7 +72,8 @@ class Api:
         return {it["metadata"]["name"]: it for it in self("GET", path)["items"]}
 
     def helm(self, *words: object, code: int = 0) -> str:
-        return commands.output(HELM, "--kubeconfig", self.file, *words, code=code, limit_s=400)
+        helm = self.distribution.program("helm")
+        return commands.output(helm, "--kubeconfig", self.file, *words, code=code, limit_s=400)
 
     def define(self, group: str, kind: str) -> None:
         """A custom resource that accepts any content."""
@@ -64,14 +87,15 @@ class Api:
 
 
 @contextlib.contextmanager
-def control_plane(directory: Path) -> Iterator[Api]:
+def control_plane(directory: Path, distribution: Distribution) -> Iterator[Api]:
     """Its namespace enforces the Restricted pod security standard."""
-    api, key, tokens = Api(directory), directory / "accounts.key", directory / "tokens"
+    api = Api(directory, distribution)
+    key, tokens = directory / "accounts.key", directory / "tokens"
     openssl("genrsa", "-out", key, 2048)
     tokens.write_text(f"{api.token},test,test,system:masters\n")
     with contextlib.ExitStack() as stack:
         def start(program: str, *flags: str) -> Server:
-            server = Server([PROGRAMS / program, *flags], ready=lambda _: None)
+            server = Server([distribution.program(program), *flags], ready=lambda _: None)
             stack.callback(server.kill)
             return server
 
@@ -80,10 +104,10 @@ def control_plane(directory: Path) -> Iterator[Api]:
               "--advertise-client-urls=http://127.0.0.1:2379")
         server = start(
             "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", f"--cert-dir={directory}",
-            f"--advertise-address={SUBNET}.1", f"--token-auth-file={tokens}",
+            f"--advertise-address={SERVICE_HOST}", f"--token-auth-file={tokens}",
             f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}",
             f"--service-account-issuer={URL}", "--service-cluster-ip-range=10.78.0.0/24",
-            "--feature-gates=PodTopologyLabelsAdmission=true")
+            "--authorization-mode=RBAC", f"--feature-gates={distribution.feature_gates}")
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
         server.attempt(lambda: api("POST", "api/v1/namespaces",
                                    metadata={"name": NAMESPACE, "labels": labels}), "serve")

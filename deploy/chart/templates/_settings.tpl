@@ -3,7 +3,7 @@
 {{- $name := .Release.Name }}
 {{- $host := printf "$(POD).%s" (include "highwater.service" .) }}
 ops_hosts: {{ include "highwater.service" . }}
-{{- if gt (int .Values.replicas) 1 }}
+{{- if gt (int (include "highwater.replicas" .)) 1 }}
 cluster_name: {{ include "highwater.cluster" . | quote }}
 seeds: {{ $name }}-0.{{ $name }},{{ $name }}-1.{{ $name }},{{ $name }}-2.{{ $name }}
 peer_address: $(POD).{{ $name }}
@@ -28,12 +28,57 @@ listener.SECURE.protocol: SASL_SSL
 {{- else }}
 advertised: {{ $host }}:9092
 {{- end }}
-{{- with .Values.external }}
-{{- if .enabled }}
+{{- if hasKey (include "highwater.volumes" . | fromJson) "journal" }}
+journal_dir: /var/lib/highwater-journal
+{{- end }}
+{{- if and .Values.external.enabled (not (include "highwater.hasNodePorts" .)) }}
+{{ include "highwater.outside" (list . "$(POD)" .Values.external.port) }}
+{{- end }}
+{{- end }}
+
+{{- /* Not empty if each pod advertises a port of its own, which the pods' one template cannot express. */}}
+{{- define "highwater.hasNodePorts" }}
+{{- if and .Values.external.enabled .Values.external.firstNodePort }}true{{ end }}
+{{- end }}
+
+{{- /* The keys of the listener for clients outside. It takes the context, the pod's name and its port. */}}
+{{- define "highwater.outside" }}
+{{- $domain := required "external.enabled needs external.domain" (first .).Values.external.domain -}}
 listener.OUTSIDE.address: 0.0.0.0:9095
-listener.OUTSIDE.advertised: $(POD).{{ required "external.enabled needs external.domain" .domain }}:{{ .port }}
+listener.OUTSIDE.advertised: {{ index . 1 }}.{{ $domain }}:{{ index . 2 }}
 listener.OUTSIDE.protocol: SASL_SSL
 {{- end }}
+
+{{- /* The `--set` arguments of a node. It takes the context, and the chart's keys, which `config` overrides. */}}
+{{- define "highwater.arguments" }}
+{{- $settings := last . }}
+{{- range $key, $value := (first .).Values.config }}
+{{- $_ := set $settings $key $value }}
+{{- end }}
+{{- range $key, $value := $settings }}
+- {{ include "highwater.value" (list $key $value) | printf "--set=%s=%s" $key | quote }}
+{{- end }}
+{{- end }}
+
+{{- /* The text that the user wrote for a key's value, before Helm parsed it. It takes the key and the value. */}}
+{{- define "highwater.value" }}
+{{- $key := first . }}
+{{- $value := last . }}
+{{- $takesOff := has $key (list "authorization_mode" "balancer_mode" "log_level" "ops_console" "peer_tls") }}
+{{- if kindIs "string" $value }}
+{{- $value }}
+{{- else if and (kindIs "bool" $value) $takesOff }}
+{{- /* Helm reads the words on and off as booleans. */}}
+{{- ternary "on" "off" $value }}
+{{- else if not (kindIs "float64" $value) }}
+{{- toJson $value }}
+{{- else if eq $value 0x1p63 }}
+{{- /* Helm reads numbers as floats, and so rounds the largest integer up. */}}
+{{- "9223372036854775807" }}
+{{- else if or (ge $value 0x1p53) (le $value -0x1p53) }}
+{{- fail (printf "Helm has rounded config.%s to %s; put the number in quotes" $key (toJson $value)) }}
+{{- else }}
+{{- toJson $value }}
 {{- end }}
 {{- end }}
 
@@ -45,7 +90,7 @@ listener.OUTSIDE.protocol: SASL_SSL
     items: [{key: peer.secret, path: peer.secret}, {key: first-user.json, path: first-user.json}]
 {{- range $index := until (int .Values.replicasMax) }}
 {{- $pod := printf "%s-%d" $.Release.Name $index }}
-{{- $optional := ge $index (int (min 3 $.Values.replicas)) }}
+{{- $optional := ge $index (int (min 3 (include "highwater.replicas" $))) }}
 {{- if $managed }}
 {{- range list "server" "peer" }}
 - secret:

@@ -31,7 +31,7 @@ metadata:
 spec:
   ca: {secretName: {{ $name }}-{{ . }}-ca}
 {{- end }}
-{{- range until (int .Values.replicas) }}
+{{- range until (int (include "highwater.replicas" .)) }}
 {{- $pod := printf "%s-%d" $name . }}
 ---
 apiVersion: cert-manager.io/v1

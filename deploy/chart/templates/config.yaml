@@ -5,8 +5,16 @@ metadata:
   name: {{ $name }}
 data:
   {{- /* All other settings are in the pods' template, so that a change restarts them. */}}
-  {{- range until (int .Values.replicas) }}
-  {{ $name }}-{{ . }}.toml: node_id = {{ add1 . }}
+  {{- range $index := until (int (include "highwater.replicas" .)) }}
+  {{- $pod := printf "%s-%d" $name $index }}
+  {{ $pod }}.toml: |-
+    node_id = {{ add1 $index }}
+    {{- if include "highwater.hasNodePorts" $ }}
+    {{- $port := add $.Values.external.firstNodePort $index }}
+    {{- range $key, $value := include "highwater.outside" (list $ $pod $port) | fromYaml }}
+    {{ $key }} = {{ quote $value }}
+    {{- end }}
+    {{- end }}
   {{- end }}
   # For the jobs. In Spring's form, a value can come from a variable.
   client.properties: |

@@ -1,6 +1,11 @@
 {{- $selector := include "highwater.selector" . | fromYaml | toJson }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.security.enabled }}
-{{- $settings := mergeOverwrite (include "highwater.settings" . | fromYaml) .Values.config }}
+{{- $volumes := include "highwater.volumes" . | fromJson }}
+{{- $annotations := deepCopy .Values.podAnnotations }}
+{{- if include "highwater.hasNodePorts" . }}
+{{- /* The address is in each pod's file, and a change of it has to restart the pods too. */}}
+{{- $_ := set $annotations "highwater/outside" (printf "%s:%v" .Values.external.domain .Values.external.firstNodePort) }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,29 +13,35 @@ metadata:
   labels: {{ $selector }}
   annotations:
     highwater/identity: {{ include "highwater.identity" . }}
-    highwater/replicas: {{ quote .Values.replicas }}
+    highwater/replicas: {{ include "highwater.replicas" . | quote }}
+    {{- range $name, $volume := $volumes }}
+    highwater/size-{{ $name }}: {{ $volume.size }}
+    {{- end }}
 spec:
   serviceName: {{ .Release.Name }}
-  replicas: {{ .Values.replicas }}
-  # The seeds found the cluster together. Updates still go one pod at a time.
+  replicas: {{ include "highwater.replicas" . }}
+  # The seeds found the cluster together.
   podManagementPolicy: Parallel
+  # The updater restarts the pods, because a rolling update would stop one while another is down.
+  updateStrategy:
+    type: OnDelete
+    # For tools that cannot see the installed release, and so run no job of adopt.yaml.
+    rollingUpdate: null
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{ $selector }}
   template:
     metadata:
-      labels: {{ $selector }}
-      annotations: {{ toJson .Values.podAnnotations }}
+      labels: {{ include "highwater.podLabels" (list . (fromJson $selector)) }}
+      annotations: {{ toJson $annotations }}
     spec:
       {{- include "highwater.pod" . | nindent 6 }}
+      {{- include "highwater.account" . | nindent 6 }}
       terminationGracePeriodSeconds: 300
-      {{- if .Values.onePodPerMachine }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{ $selector }}
+      affinity: {{ include "highwater.affinity" . }}
+      {{- if .Values.hostNetwork }}
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
       {{- end }}
       {{- if .Values.racks.fromZones }}
       topologySpreadConstraints:
@@ -46,14 +57,12 @@ spec:
           args:
             - serve
             - --config=/etc/highwater/$(POD).toml
-            {{- range $key, $value := $settings }}
-            - {{ ternary $value (toJson $value) (kindIs "string" $value) | printf "--set=%s=%s" $key | quote }}
-            {{- end }}
+            {{- include "highwater.arguments" (list . (include "highwater.settings" . | fromYaml)) | trim | nindent 12 }}
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: HIGHWATER_CORES
-              valueFrom: {resourceFieldRef: {resource: limits.cpu}}
+              valueFrom: {resourceFieldRef: {resource: {{ include "highwater.cpuResource" . }}.cpu}}
             {{- if .Values.racks.fromZones }}
             - name: HIGHWATER_RACK
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ .Values.racks.podLabel }}']"}}
@@ -66,7 +75,7 @@ spec:
             - {name: peers, containerPort: 9093}
             - {name: gossip, containerPort: 9093, protocol: UDP}
             - {name: operations, containerPort: 9644}
-          resources: {{ toJson .Values.resources }}
+          resources: {{ include "highwater.resources" . }}
           # An hour for recovery, which has to end before the other two probes begin.
           startupProbe:
             httpGet: {path: /ready, port: operations, scheme: {{ $scheme }}}
@@ -83,33 +92,25 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/highwater}
             - {name: config, mountPath: /etc/highwater, readOnly: true}
-            {{- if .Values.security.enabled }}
-            - {name: secrets, mountPath: /etc/secrets, readOnly: true}
+            {{- if $volumes.journal }}
+            - {name: journal, mountPath: /var/lib/highwater-journal}
             {{- end }}
-            {{- range .Values.extraVolumeMounts }}
-            - {{ toJson . }}
-            {{- end }}
+            {{- include "highwater.fileMounts" . | trim | nindent 12 }}
       volumes:
         - {name: config, configMap: {name: {{ .Release.Name }}}}
-        {{- if .Values.security.enabled }}
-        - name: secrets
-          projected:
-            defaultMode: 0440
-            sources: {{- include "highwater.secrets" . | trim | nindent 14 }}
-        {{- end }}
-        {{- range .Values.extraVolumes }}
-        - {{ toJson . }}
-        {{- end }}
+        {{- include "highwater.fileVolumes" . | trim | nindent 8 }}
   volumeClaimTemplates:
+    {{- range $name, $volume := $volumes }}
     - metadata:
-        name: data
+        name: {{ $name }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
+        {{- with $volume.className }}
         storageClassName: {{ quote . }}
         {{- end }}
         resources:
-          requests: {storage: {{ .Values.storage.size }}}
+          requests: {storage: {{ $volume.templateSize }}}
+    {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -14,7 +14,7 @@ spec:
     - {name: gossip, port: 9093, protocol: UDP}
     - {name: operations, port: 9644}
 {{- $external := .Values.external }}
-{{- range until (ternary (int .Values.replicas) 0 $external.enabled) }}
+{{- range until (ternary (int (include "highwater.replicas" .)) 0 $external.enabled) }}
 {{- $pod := printf "%s-%d" $.Release.Name . }}
 {{- $host := dict "external-dns.alpha.kubernetes.io/hostname" (printf "%s.%s" $pod $external.domain) }}
 ---
@@ -24,13 +24,22 @@ metadata:
   name: {{ $pod }}-outside
   annotations: {{ merge $host $external.annotations | toJson }}
 spec:
-  type: LoadBalancer
+  type: {{ ternary "LoadBalancer" "NodePort" (empty $external.firstNodePort) }}
   # ACLs, quotas and the audit log then see the client's address.
   externalTrafficPolicy: Local
   # A node that catches up on one partition may lead others.
   publishNotReadyAddresses: true
+  {{- if not $external.firstNodePort }}
   loadBalancerSourceRanges: {{ toJson $external.sourceRanges }}
+  {{- else if $external.sourceRanges }}
+  {{- fail "external.sourceRanges does not protect node ports; remove it, and use a firewall" }}
+  {{- end }}
   selector: {statefulset.kubernetes.io/pod-name: {{ $pod }}}
   ports:
-    - {name: kafka, port: {{ $external.port }}, targetPort: 9095}
+    - name: kafka
+      port: {{ $external.port }}
+      targetPort: 9095
+      {{- if $external.firstNodePort }}
+      nodePort: {{ add $external.firstNodePort . }}
+      {{- end }}
 {{- end }}

@@ -1,6 +1,6 @@
 {{- /* Helm does not render a rollback again, so every rollback runs these jobs. */}}
-{{- $shrinks := gt (int (include "highwater.installedReplicas" .)) (int .Values.replicas) }}
-{{- if gt (int .Values.replicas) 1 }}
+{{- $shrinks := gt (int (include "highwater.installedReplicas" .)) (int (include "highwater.replicas" .)) }}
+{{- if gt (int (include "highwater.replicas" .)) 1 }}
 {{- range $step, $when := dict "drain" "pre" "remove" "post" }}
 ---
 apiVersion: batch/v1
@@ -13,8 +13,13 @@ metadata:
 spec:
   backoffLimit: 1
   template:
+    metadata:
+      labels: {{ include "highwater.podLabels" (list $ dict) }}
+      annotations: {{ $.Values.helperPodAnnotations | default dict | toJson }}
     spec:
       {{- include "highwater.pod" $ | nindent 6 }}
+      {{- include "highwater.account" $ | nindent 6 }}
+      affinity: {{ include "highwater.helperAffinity" $ }}
       restartPolicy: Never
       containers:
         - name: {{ $step }}
@@ -22,7 +27,7 @@ spec:
           args:
             - cluster
             - shrink
-            - --last-node={{ $.Values.replicas }}
+            - --last-node={{ include "highwater.replicas" $ }}
             - --command-config=/etc/highwater/client.properties
             - --yes
             {{- if eq $step "remove" }}
