@@ -251,7 +251,10 @@ async fn run_command(
         if error.contains("already owns a bucket")
             && let Ok(source) = Source::read::<Lan>(&bucket, &[], None).await
         {
-            return highwater_restore::plan(&source, options).ok();
+            // The restore has ended, so a checkpoint is the new cluster's, and says nothing of its cut.
+            let mut report = highwater_restore::plan(&source, options).ok()?;
+            report.checkpoint_ms = None;
+            return Some(report);
         }
         Lan::sleep(Duration::from_millis(100)).await;
     }

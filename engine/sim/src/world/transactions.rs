@@ -150,6 +150,11 @@ impl World {
 
 /// The store hides exactly the batches that an abort marker follows, and no batch follows a later epoch.
 fn compare_with_replay(store: &Store, log: LogId, disk: &SimDisk) {
+    // The segment of an empty log may have deleted batches, which no replica repairs.
+    if store.live_start(log) == store.log_end(log) {
+        return;
+    }
+
     let mut producers = BTreeMap::<i64, (i16, Vec<Offset>)>::new();
     let mut visit = |header: &BatchHeader, batch: &[u8]| {
         if !header.is_transactional() {
