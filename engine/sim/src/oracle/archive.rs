@@ -140,6 +140,8 @@ impl Archive {
                     "{prefix} gets records before a catalog lists it"
                 );
             }
+            // A request that was under way when the bucket was replaced. Its writer deletes it again.
+            None if bucket.lacks_predecessor(directory, name) => {}
             None if directory == catalog::CATALOG => bucket.note_catalog(&version(&bytes, name)),
             None if directory == OWNER && sequence(name) > bucket.owner.sequence => {
                 bucket.owner = version(&bytes, name)
@@ -174,6 +176,12 @@ impl Archive {
 impl Contents {
     fn partition(&mut self, prefix: &str) -> &mut Partition {
         self.partitions.entry(prefix.to_owned()).or_default()
+    }
+
+    fn lacks_predecessor(&self, directory: &str, name: &str) -> bool {
+        let before = sequence(name) - 1;
+        let key = format!("{directory}/{before:020}");
+        before > 0 && !self.objects.0.borrow().contains_key(&key)
     }
 
     fn of_topic(&self, topic: &str) -> Option<&Partition> {
