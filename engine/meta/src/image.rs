@@ -91,6 +91,8 @@ pub enum Effect {
     },
     /// A tiered partition has a new [`archive::Resumption`].
     Resume { partition: Partition },
+    /// A snapshot says that this node is getting a replica which does not vote yet.
+    Arrive { partition: Partition },
     /// Something about nodes or leaders, and what it has changed.
     Cluster(Record, Option<Change>),
     /// Nothing.

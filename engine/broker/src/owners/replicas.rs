@@ -75,6 +75,9 @@ impl Replicas {
                 self.follow_decision(cx, &record, change, applied.decided_ms);
             }
             Effect::Open { topic, from, to } => self.create(cx, &known_topic(cx, topic), from, to),
+            Effect::Arrive { partition } => {
+                self.follow_assignment(cx, partition, applied.decided_ms)
+            }
             Effect::Drop { topic } => self.delete(cx, &topic, applied.decided_ms),
             Effect::Reconfigure { topic } => {
                 reports::ineffective_settings(cx.core, &known_topic(cx, topic));

@@ -29,7 +29,7 @@ impl Image {
                 min_insync,
                 partitions,
             } => self.place(TopicId(*topic_id), *first, partitions, *min_insync as usize),
-            MetadataRecord::VotersAre(known) => self.restore_voters(known),
+            MetadataRecord::VotersAre(known) => return self.restore_voters(known),
             MetadataRecord::UncleanEpoch {
                 topic_id,
                 partition,
@@ -55,12 +55,19 @@ impl Image {
         Effect::None
     }
 
-    fn restore_voters(&mut self, known: &Voters) {
+    fn restore_voters(&mut self, known: &Voters) -> Effect {
         let partition = (TopicId(known.topic_id), PartitionIndex(known.partition));
         let voters = (known.version, quorum_of(&known.voters, known.commit_size));
         let nodes = [&known.nodes, &known.former];
         let nodes = nodes.map(|nodes| nodes.iter().copied().map(NodeId).collect());
         self.cluster.restore(partition, voters, nodes);
+
+        // The snapshot has placed the partition on its voters, and the topic has opened only those.
+        if known.nodes.contains(&self.node_id) && !known.voters.contains(&self.node_id) {
+            Effect::Arrive { partition }
+        } else {
+            Effect::None
+        }
     }
 
     /// New partitions have their replicas here. The preferred one leads first, where its node has ever

@@ -173,7 +173,40 @@ mod tests {
     use highwater_replication::Effect;
     use highwater_store::{StoreConfig, StoreEvent};
 
-    use crate::test_shard::TestShard;
+    use crate::base::partition_table::Owner;
+    use crate::test_shard::{TOPIC, TestShard};
+
+    #[test]
+    fn a_snapshot_opens_a_replica_that_does_not_vote_yet() {
+        use highwater_meta::record::{MetadataRecord, PlacedPartition, Voters};
+
+        let mut test = TestShard::new(StoreConfig::default());
+        test.apply(&[MetadataRecord::Replicas {
+            topic_id: TOPIC.0,
+            first: 0,
+            min_insync: 1,
+            partitions: vec![PlacedPartition {
+                nodes: [2, 3].into_iter().collect(),
+                core_slot: 0,
+            }],
+        }]);
+        test.create_topic(1, &[]);
+        assert_eq!(test.shard.core.owner_of(TOPIC, 0), Some(Owner::OtherNode));
+
+        test.apply(&[MetadataRecord::VotersAre(Box::new(Voters {
+            topic_id: TOPIC.0,
+            partition: 0,
+            version: 1,
+            voters: vec![2, 3],
+            commit_size: 2,
+            nodes: vec![2, 3, 1],
+            former: vec![2, 3],
+        }))]);
+        assert!(matches!(
+            test.shard.core.owner_of(TOPIC, 0),
+            Some(Owner::Here(_))
+        ));
+    }
 
     /// The metadata log and the partition that it takes away were durable in the same turn.
     #[test]
