@@ -31,6 +31,8 @@ pub(super) struct Schedule {
     retries: BinaryHeap<Reverse<(u64, Partition)>>,
     /// While all partitions are checked: the next one, and when.
     scan: Option<(Partition, u64)>,
+    /// Something has changed since that scan began, so another one follows it.
+    scans_again: bool,
     /// While preferred leaders are restored: the next partition, and the transfers so far.
     rebalance: Option<(Partition, usize)>,
     /// When each node should have answered all its fences.
@@ -38,8 +40,13 @@ pub(super) struct Schedule {
 }
 
 impl Controller {
-    /// Begins to check every partition for a missing leader.
+    /// Has every partition checked for a missing leader.
     pub(super) fn check_all(&mut self, now_ns: u64, cluster: &Cluster) {
+        // Every node reports a failure. Starting over for each would never reach the last partitions.
+        if self.schedule.scan.is_some() {
+            self.schedule.scans_again = true;
+            return self.continue_scan(now_ns, cluster);
+        }
         self.schedule.scan = cluster
             .partitions()
             .next()
@@ -64,7 +71,12 @@ impl Controller {
                 cost += ELECTION_COST;
             }
         }
-        self.schedule.scan = partitions.next().map(|(next, _)| (next, now_ns + SLICE_NS));
+
+        let mut next = partitions.next();
+        if next.is_none() && std::mem::take(&mut self.schedule.scans_again) {
+            next = cluster.partitions().next();
+        }
+        self.schedule.scan = next.map(|(next, _)| (next, now_ns + SLICE_NS));
     }
 
     /// Gives the leadership of the next partitions back to their preferred replicas.
