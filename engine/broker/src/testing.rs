@@ -75,7 +75,7 @@ pub(crate) fn apply(
 ) {
     for record in records {
         let (owners, mut cx) = shard.split(now, out);
-        let applied = Applied::of(&mut cx.core.image, 0, record, now.wall_ms);
+        let applied = Applied::of(&mut cx.core.image, 0, (record, None), now.wall_ms);
         owners.replicas.apply(&mut cx, applied);
         shard.drain(now, out);
     }

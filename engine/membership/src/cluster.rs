@@ -7,6 +7,7 @@ mod partition_map;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, DiskId, Epoch, NodeId, PartitionIndex, TopicId};
@@ -220,11 +221,29 @@ impl Cluster {
         min_insync: usize,
         allows_unclean: bool,
     ) {
+        let min_insync = min_insync.max(1);
+        let is_outdated = |Assignment { target, .. }: &Assignment| {
+            (target.min_insync, target.allows_unclean) != (min_insync, allows_unclean)
+        };
         self.partitions
-            .change_range(topic, partitions, |assignment| {
-                assignment.target.min_insync = min_insync.max(1);
+            .change_range(topic, partitions, is_outdated, |assignment| {
+                assignment.target.min_insync = min_insync;
                 assignment.target.allows_unclean = allows_unclean;
             });
+    }
+
+    /// Notes new and changed assignments from now on, until [`Cluster::share_changes`].
+    pub fn note_changes(&mut self) {
+        self.partitions.note_changes();
+    }
+
+    /// Lets the copies of a cluster that have made the same changes keep one instance of each changed
+    /// assignment. `agree` gets those of this copy, and returns those that all copies should use.
+    pub fn share_changes<'a>(
+        &mut self,
+        agree: impl FnOnce(Vec<Arc<Assignment>>) -> &'a [Arc<Assignment>],
+    ) {
+        self.partitions.share_changes(agree);
     }
 
     /// A partition that a snapshot has created is in this state.

@@ -1,16 +1,19 @@
 //! The metadata image: a pure fold of the metadata records, held by every core for itself.
 //!
 //! `apply` is the only way to change it. It also returns what the core that holds the image has to
-//! do about the change: open partitions, drop them, hand a new configuration to the store.
+//! do about the change: open partitions, drop them, hand a new configuration to the store. The images of
+//! a node's cores share their large immutable parts (`sharing`).
 
 pub mod archive;
 pub mod delegations;
 pub mod mirrors;
 mod mode;
+mod names;
 pub(crate) mod nodes;
 mod replicas;
 pub mod security;
 mod settings;
+mod sharing;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -20,39 +23,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use highwater_base::LookupMap;
-use highwater_base::limits::TOPIC_NAME_BYTES_MAX;
 use highwater_base::{CoreId, NodeId, Offset, PartitionIndex, TopicId};
 use highwater_consensus::Partition;
 use highwater_membership::{Change, Cluster, Record, core_of_slot};
 
+pub use self::names::{is_internal, is_topic_name, unified};
+pub use self::sharing::Derived;
 pub use self::snapshot::SnapshotPart;
-use super::METADATA_TOPIC;
 use super::record::MetadataRecord;
 use crate::config::broker::{DynamicConfig, Layer};
 use crate::config::group::GroupSettings;
 use crate::config::shared::SharedSettings;
 use crate::config::{ReplicaSelector, TopicConfig};
-
-/// Whether a client's topic may have this name, by Kafka's rules.
-#[must_use]
-pub fn is_topic_name(name: &str) -> bool {
-    let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    let fits = !name.is_empty() && name.len() <= TOPIC_NAME_BYTES_MAX;
-    let special = name == "." || name == ".." || name == METADATA_TOPIC;
-    fits && !special && name.bytes().all(legal)
-}
-
-/// Whether a topic is the broker's own: clients read it and nothing else.
-#[must_use]
-pub fn is_internal(topic: &str) -> bool {
-    crate::internal_topics::named(topic).is_some()
-}
-
-/// A topic's name with `_` for `.`, if it has either: in the names of Kafka's metrics they are the same.
-#[must_use]
-pub fn unified(topic: &str) -> Option<String> {
-    topic.contains(['.', '_']).then(|| topic.replace('.', "_"))
-}
 
 /// One topic.
 #[derive(Clone, Debug)]
@@ -117,8 +99,8 @@ pub struct Image {
     topics: BTreeMap<TopicId, Topic>,
     by_name: BTreeMap<Arc<str>, TopicId>,
     lookup: LookupMap<Arc<str>, TopicId>,
-    /// Topics with `.` or `_` in their names, by [`unified`] name.
-    by_unified: BTreeSet<(Box<str>, TopicId)>,
+    /// Topics with `.` or `_` in their names, by [`unified`] name. Only the controller's core has it.
+    by_unified: Option<BTreeSet<(Box<str>, TopicId)>>,
     /// Names of topics whose deletion was read and that were not created again.
     deleted: BTreeSet<Arc<str>>,
     partitions: usize,
@@ -162,7 +144,7 @@ impl Image {
             topics: BTreeMap::new(),
             by_name: BTreeMap::new(),
             lookup: LookupMap::default(),
-            by_unified: BTreeSet::new(),
+            by_unified: Some(BTreeSet::new()),
             deleted: BTreeSet::new(),
             partitions: 0,
             next_core_slot: 0,
@@ -191,6 +173,10 @@ impl Image {
 
     /// Folds in the record that has this offset in the metadata log.
     pub fn apply_at(&mut self, offset: u64, record: &MetadataRecord) -> Effect {
+        self.fold(offset, record, &Derived::default())
+    }
+
+    fn fold(&mut self, offset: u64, record: &MetadataRecord, derived: &Derived) -> Effect {
         self.applied_end = offset.saturating_add(1);
         if self.passes_over(offset, record) {
             return Effect::None;
@@ -203,19 +189,24 @@ impl Image {
                 partitions,
                 core_slot_base,
                 config,
-            } => self.add_topic(
-                TopicId(*topic_id),
-                name,
-                *partitions,
-                *core_slot_base,
-                config,
-            ),
+            } => {
+                let id = TopicId(*topic_id);
+                let topic = derived.topic(|| Topic {
+                    id,
+                    name: name.as_str().into(),
+                    partitions: *partitions,
+                    core_slot_base: *core_slot_base,
+                    config: Arc::new(self.parse_config(id, name, config)),
+                    overrides: config.to_vec(),
+                });
+                self.add_topic(topic)
+            }
             MetadataRecord::Partitions { topic_id, total } => {
                 self.grow_topic(TopicId(*topic_id), *total)
             }
             MetadataRecord::TopicDeleted { topic_id } => self.drop_topic(TopicId(*topic_id)),
             MetadataRecord::TopicConfig { topic_id, config } => {
-                self.configure_topic(TopicId(*topic_id), config)
+                self.configure_topic(TopicId(*topic_id), config, derived)
             }
             MetadataRecord::ProducerIds { next } => {
                 self.next_producer_id = self.next_producer_id.max(*next);
@@ -315,12 +306,22 @@ impl Image {
         }
     }
 
-    fn configure_topic(&mut self, id: TopicId, config: &[(String, String)]) -> Effect {
-        let Some(mut topic) = self.topics.remove(&id) else {
+    fn configure_topic(
+        &mut self,
+        id: TopicId,
+        config: &[(String, String)],
+        derived: &Derived,
+    ) -> Effect {
+        let Some(former) = self.topics.remove(&id) else {
             return Effect::None;
         };
-        topic.config = Arc::new(self.parse_config(id, &topic.name, config));
-        topic.overrides = config.to_vec();
+        let topic = derived.topic(|| Topic {
+            name: Arc::clone(&former.name),
+            config: Arc::new(self.parse_config(id, &former.name, config)),
+            overrides: config.to_vec(),
+            ..former
+        });
+
         self.tiers.follow(&topic);
         self.topics.insert(id, topic);
         self.configure_quorums(id);
@@ -349,8 +350,10 @@ impl Image {
         self.mirrors.forget(&topic);
         self.by_name.remove(&topic.name);
         self.lookup.remove(&topic.name);
-        if let Some(name) = unified(&topic.name) {
-            self.by_unified.remove(&(name.into(), topic.id));
+        if let Some(by_unified) = &mut self.by_unified
+            && let Some(name) = unified(&topic.name)
+        {
+            by_unified.remove(&(name.into(), topic.id));
         }
         self.partitions -= topic.partitions as usize;
         self.cluster.remove_topic(topic.id);
@@ -364,36 +367,23 @@ impl Image {
         Effect::Drop { topic }
     }
 
-    fn add_topic(
-        &mut self,
-        id: TopicId,
-        name: &str,
-        partitions: u32,
-        core_slot_base: u32,
-        config: &[(String, String)],
-    ) -> Effect {
+    fn add_topic(&mut self, topic: Topic) -> Effect {
+        let (id, name, partitions) = (topic.id, Arc::clone(&topic.name), topic.partitions);
         if self.topics.contains_key(&id) {
             return Effect::None;
         }
-        let name: Arc<str> = Arc::from(name);
-        let topic = Topic {
-            id,
-            name: Arc::clone(&name),
-            partitions,
-            core_slot_base,
-            config: Arc::new(self.parse_config(id, &name, config)),
-            overrides: config.to_vec(),
-        };
         self.partitions += partitions as usize;
         self.next_core_slot = self
             .next_core_slot
-            .max(core_slot_base.saturating_add(partitions));
+            .max(topic.core_slot_base.saturating_add(partitions));
         self.tiers.follow(&topic);
         self.topics.insert(id, topic);
         self.deleted.remove(&name);
         self.by_name.insert(Arc::clone(&name), id);
-        if let Some(name) = unified(&name) {
-            self.by_unified.insert((name.into(), id));
+        if let Some(by_unified) = &mut self.by_unified
+            && let Some(name) = unified(&name)
+        {
+            by_unified.insert((name.into(), id));
         }
         self.lookup.insert(name, id);
         self.configure_quorums(id);
@@ -469,7 +459,9 @@ impl Image {
     #[must_use]
     pub fn colliding_topic(&self, name: &str) -> Option<&Topic> {
         let wanted: Box<str> = unified(name)?.into();
-        let mut found = self.by_unified.range((wanted.clone(), TopicId::ZERO)..);
+        let by_unified = self.by_unified.as_ref();
+        let by_unified = by_unified.expect("only the controller's core creates topics");
+        let mut found = by_unified.range((wanted.clone(), TopicId::ZERO)..);
         let (_, id) = found.next().filter(|(name, _)| *name == wanted)?;
         self.topics.get(id)
     }

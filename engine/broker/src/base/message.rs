@@ -9,6 +9,7 @@ use highwater_base::transaction::{Isolation, Marker};
 use highwater_base::{
     BatchHeader, CoreId, ErrorCode, NodeId, Now, Offset, SharedSlice, Timestamp, TopicId,
 };
+use highwater_meta::image::Derived;
 use highwater_meta::internal_topics::InternalTopic;
 use highwater_meta::{Change, ChangeOutcome, MetadataRecord};
 use highwater_ops::figures::compaction::CompactionFigures;
@@ -126,6 +127,8 @@ pub struct CommittedBatch {
     /// The offset of the first record.
     pub first: u64,
     pub records: Arc<Vec<MetadataRecord>>,
+    /// For each record, what the cores share of its result. A node of one core has none.
+    pub derived: Arc<[Derived]>,
     /// When core 0 read it; the same on all cores.
     pub decided_ms: Timestamp,
 }

@@ -3,6 +3,7 @@
 //! Derived from the image after every change; the data path looks things up here and nowhere else. A
 //! partition of this core that could not be recovered is offline: it has a reason instead of a log.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_base::{CoreId, TopicId};
@@ -20,18 +21,21 @@ pub struct TopicEntry {
     pub config: Arc<TopicConfig>,
     /// Clients only read it.
     pub is_internal: bool,
+    partitions: u32,
+    /// By partition. Those after its end are on other nodes, which saves every core their memory.
     places: Vec<Place>,
+    /// Why partitions are offline.
+    offline: BTreeMap<u32, Arc<str>>,
 }
 
 /// What this core has of a partition.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     /// On the core that owns this slot.
     Slot(u32),
     OtherNode,
     Here(LogId),
-    /// Why it is offline.
-    Offline(Arc<str>),
+    Offline,
 }
 
 /// Where a partition lives.
@@ -52,43 +56,37 @@ impl TopicEntry {
     #[must_use]
     pub fn owner(&self, partition: i32, cores: usize) -> Option<Owner> {
         let index = usize::try_from(partition).ok()?;
-        match self.places.get(index)? {
-            Place::Here(log) => Some(Owner::Here(*log)),
-            Place::Offline(_) => Some(Owner::Offline),
-            Place::Slot(slot) => Some(Owner::Elsewhere(core_of_slot(*slot, cores))),
-            Place::OtherNode => Some(Owner::OtherNode),
+        match self.places.get(index) {
+            Some(Place::Here(log)) => Some(Owner::Here(*log)),
+            Some(Place::Offline) => Some(Owner::Offline),
+            Some(Place::Slot(slot)) => Some(Owner::Elsewhere(core_of_slot(*slot, cores))),
+            Some(Place::OtherNode) | None => {
+                self.has_partition(partition).then_some(Owner::OtherNode)
+            }
         }
     }
 
     /// Whether the topic has this partition, on whichever core.
     #[must_use]
     pub fn has_partition(&self, partition: i32) -> bool {
-        usize::try_from(partition).is_ok_and(|index| index < self.places.len())
+        u32::try_from(partition).is_ok_and(|index| index < self.partitions)
     }
 
     /// Number of partitions, of all cores.
     #[must_use]
     pub fn partitions(&self) -> u32 {
-        self.places.len() as u32
+        self.partitions
     }
 
     /// Why a partition of this core is offline, if it is.
     #[must_use]
     pub fn offline_reason(&self, partition: i32) -> Option<&Arc<str>> {
-        let index = usize::try_from(partition).ok()?;
-        match self.places.get(index)? {
-            Place::Offline(reason) => Some(reason),
-            Place::Here(_) | Place::Slot(_) | Place::OtherNode => None,
-        }
+        self.offline.get(&u32::try_from(partition).ok()?)
     }
 
     /// The partitions of this core that are offline, and why.
     pub fn local_offline(&self) -> impl Iterator<Item = (u32, &Arc<str>)> + '_ {
-        let places = self.places.iter().enumerate();
-        places.filter_map(|(at, place)| match place {
-            Place::Offline(reason) => Some((at as u32, reason)),
-            Place::Here(_) | Place::Slot(_) | Place::OtherNode => None,
-        })
+        self.offline.iter().map(|(at, reason)| (*at, reason))
     }
 
     /// The logs of this topic on this core.
@@ -96,8 +94,23 @@ impl TopicEntry {
         let places = self.places.iter().enumerate();
         places.filter_map(|(at, place)| match place {
             Place::Here(log) => Some((at as u32, *log)),
-            Place::Offline(_) | Place::Slot(_) | Place::OtherNode => None,
+            Place::Offline | Place::Slot(_) | Place::OtherNode => None,
         })
+    }
+
+    fn set(&mut self, partition: u32, place: Place) {
+        assert!(partition < self.partitions, "the topic has the partition");
+        let at = partition as usize;
+        if at >= self.places.len() && place != Place::OtherNode {
+            self.places
+                .reserve_exact(self.partitions as usize - self.places.len());
+            self.places.resize(at + 1, Place::OtherNode);
+        }
+        if let Some(known) = self.places.get_mut(at)
+            && std::mem::replace(known, place) == Place::Offline
+        {
+            self.offline.remove(&partition);
+        }
     }
 }
 
@@ -121,9 +134,12 @@ impl PartitionTable {
 
     /// Adds or renews a topic with partitions of this core that could not be recovered, and why.
     pub fn put_offline(&mut self, image: &Image, topic: &Topic, offline: &[(u32, Arc<str>)]) {
-        let offline = offline.iter();
-        let places = offline.map(|(at, reason)| (*at, Place::Offline(Arc::clone(reason))));
-        self.put_places(image, topic, places);
+        self.renew(image, topic, |entry| {
+            for (partition, reason) in offline {
+                entry.set(*partition, Place::Offline);
+                entry.offline.insert(*partition, Arc::clone(reason));
+            }
+        });
     }
 
     fn put_places(
@@ -132,22 +148,41 @@ impl PartitionTable {
         topic: &Topic,
         changed: impl Iterator<Item = (u32, Place)>,
     ) {
+        self.renew(image, topic, |entry| {
+            changed.for_each(|(partition, place)| entry.set(partition, place));
+        });
+    }
+
+    fn renew(&mut self, image: &Image, topic: &Topic, change: impl FnOnce(&mut TopicEntry)) {
         // The places are copied only while a request still holds the old entry.
-        let old = self.remove(topic.id);
-        let mut places = old.map_or_else(Vec::new, |old| Arc::unwrap_or_clone(old).places);
-        let new = places.len() as u32..topic.partitions;
-        let slots = new.map(image.core_slots(topic));
-        places.extend(slots.map(|slot| slot.map_or(Place::OtherNode, Place::Slot)));
-        for (partition, place) in changed {
-            places[partition as usize] = place;
-        }
-        let entry = Arc::new(TopicEntry {
+        let old = self.remove(topic.id).map(Arc::unwrap_or_clone);
+        let (known, places, offline) = old.map_or_else(Default::default, |it| {
+            (it.partitions, it.places, it.offline)
+        });
+        let mut entry = TopicEntry {
             id: topic.id,
             name: Arc::clone(&topic.name),
             config: Arc::clone(&topic.config),
             is_internal: is_internal(&topic.name),
+            partitions: topic.partitions.max(known),
             places,
-        });
+            offline,
+        };
+
+        // The new places go in at once, because a wide topic has to open within one turn.
+        let slots = (known..topic.partitions).map(image.core_slots(topic));
+        if known < topic.partitions {
+            entry.places.resize(known as usize, Place::OtherNode);
+            entry
+                .places
+                .extend(slots.map(|slot| slot.map_or(Place::OtherNode, Place::Slot)));
+            let last = entry.places.iter().rposition(|it| *it != Place::OtherNode);
+            entry.places.truncate(last.map_or(0, |at| at + 1));
+            entry.places.shrink_to_fit();
+        }
+        change(&mut entry);
+
+        let entry = Arc::new(entry);
         self.by_name
             .insert(Arc::clone(&topic.name), Arc::clone(&entry));
         self.by_id.insert(topic.id, entry);

@@ -26,7 +26,7 @@ mod tests;
 use std::collections::VecDeque;
 
 use highwater_base::{Offset, Timestamp};
-use highwater_meta::image::Effect;
+use highwater_meta::image::{Derived, Effect};
 use highwater_meta::{Image, METADATA_LEADER, MetadataRecord};
 use highwater_store::LogId;
 
@@ -59,12 +59,15 @@ impl Applied {
     pub fn of(
         image: &mut Image,
         offset: u64,
-        record: &MetadataRecord,
+        (record, derived): (&MetadataRecord, Option<&Derived>),
         decided_ms: Timestamp,
     ) -> Applied {
         let settings_version = image.settings_version();
         Applied {
-            effect: image.apply_at(offset, record),
+            effect: match derived {
+                Some(derived) => image.apply_shared(offset, record, derived),
+                None => image.apply_at(offset, record),
+            },
             decided_ms,
             changes_settings: image.settings_version() != settings_version,
             is_of_bucket: matches!(record, MetadataRecord::Tier(_)),
@@ -157,6 +160,7 @@ impl Metadata {
         let batch = &self.unapplied[0];
         let offset = batch.first + self.position as u64;
         if let Some(record) = batch.records.get(self.position) {
+            let record = (record, batch.derived.get(self.position));
             self.position += 1;
             let applied = Applied::of(&mut cx.core.image, offset, record, batch.decided_ms);
             if self.backlog.count_record(cx.core, &applied.effect)

@@ -170,6 +170,8 @@ pub struct LoggedMetadata {
     pub committed: usize,
     /// The topics that this startup restores from quarantine.
     pub restored: Vec<TopicId>,
+    /// The fold of the committed records, for the other cores. They share its immutable parts.
+    pub image: Option<Arc<Image>>,
 }
 
 /// Where a core has the metadata from.
@@ -197,6 +199,14 @@ impl LoggedMetadata {
     fn committed(&self) -> impl Iterator<Item = (u64, &MetadataRecord)> {
         self.numbered().take(self.committed)
     }
+
+    /// A copy with the image of core 0, if the node has other cores.
+    fn for_other_cores(&self, image: &Image, cores: usize) -> LoggedMetadata {
+        LoggedMetadata {
+            image: (cores > 1).then(|| Arc::new(image.for_other_core())),
+            ..self.clone()
+        }
+    }
 }
 
 /// Recovers one core's share of a node from `boot`.
@@ -216,13 +226,12 @@ pub fn recover_shard(
     let mut unknown_topics = Vec::new();
     let (metadata, mut node, start) = match metadata {
         Metadata::Records(metadata) => {
-            let records = metadata.committed();
-            records.for_each(|(offset, record)| drop(image.apply_at(offset, record)));
+            image = Image::clone(metadata.image.as_ref().expect("core 0 passes it on"));
             (metadata, None, None)
         }
         Metadata::Log { pass_on } => {
             let recovered = facts.recover_metadata(&mut image, &mut store, boot)?;
-            pass_on(recovered.metadata.clone());
+            pass_on(recovered.metadata.for_other_cores(&image, cores));
             unknown_topics = recovered.unknown_topics;
             let (node, start) = (Some(recovered.node), Some(recovered.start));
             (recovered.metadata, node, start)
@@ -286,6 +295,7 @@ fn logged_metadata(store: &Store, log: LogId, records: Vec<MetadataRecord>) -> L
         committed: (committed.0 - first.0).max(0) as usize,
         records: Arc::new(records),
         restored: Vec::new(),
+        image: None,
     }
 }
 

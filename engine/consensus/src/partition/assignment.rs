@@ -46,7 +46,7 @@ impl Target {
 }
 
 /// See the module.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     pub epoch: Epoch,
     pub leader: Option<Incarnation>,

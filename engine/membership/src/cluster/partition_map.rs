@@ -1,9 +1,12 @@
 //! An ordered map of partitions that keeps each topic in one array. Partitions that are created together
 //! share their values until one changes, so a wide topic is cheap to create, configure and delete.
+//!
+//! The maps of several cores can share values too. A change copies a value that another map has.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 
 use highwater_base::{LookupMap, PartitionIndex, TopicId};
 use highwater_consensus::Partition;
@@ -15,6 +18,8 @@ pub(super) struct PartitionMap<T> {
     /// The keys of `topics`.
     order: BTreeSet<TopicId>,
     count: usize,
+    /// While changes are noted: the new and changed values, by topic and position.
+    changed: Option<Vec<(TopicId, usize)>>,
 }
 
 /// The partitions of one topic.
@@ -39,8 +44,7 @@ pub struct Row {
 struct Shared<T> {
     /// The number of rows that refer to it.
     users: usize,
-    /// Boxed, so that a growing list copies little.
-    value: Box<T>,
+    value: Arc<T>,
 }
 
 impl<T> TopicRows<T> {
@@ -70,23 +74,30 @@ impl<T> TopicRows<T> {
     }
 
     /// Each value, and how many partitions have it.
-    pub fn into_values(self) -> impl Iterator<Item = (Box<T>, usize)> {
+    pub fn into_values(self) -> impl Iterator<Item = (Arc<T>, usize)> {
         self.values.into_iter().map(|it| (it.value, it.users))
     }
 }
 
 impl<T: Clone> TopicRows<T> {
-    /// The value of the row at this position, which gets a copy if others have it too.
-    fn unshare(&mut self, at: usize) -> &mut T {
+    /// Gives the row at this position a value that no other row has, and returns the value's position.
+    fn unshare(&mut self, at: usize) -> usize {
+        let rows = self.rows.len();
         let row = &mut self.rows[at];
         let shared = &mut self.values[row.value as usize];
         if shared.users > 1 {
             shared.users -= 1;
             let value = shared.value.clone();
             row.value = self.values.len() as u32;
+            // Every core has this list, so it grows no further than the rows can use.
+            let length = self.values.len();
+            if length == self.values.capacity() {
+                let most = rows.saturating_sub(length).max(1);
+                self.values.reserve_exact(length.min(most));
+            }
             self.values.push(Shared { users: 1, value });
         }
-        &mut self.values[row.value as usize].value
+        row.value as usize
     }
 }
 
@@ -96,6 +107,7 @@ impl<T> Default for PartitionMap<T> {
             topics: LookupMap::default(),
             order: BTreeSet::new(),
             count: 0,
+            changed: None,
         }
     }
 }
@@ -120,9 +132,43 @@ impl<T: Clone> PartitionMap<T> {
         self.topic(topic)?.get(index)
     }
 
-    pub fn get_mut(&mut self, (topic, index): Partition) -> Option<&mut T> {
-        let topic = self.topics.get_mut(&topic)?;
-        topic.find(index).ok().map(|at| topic.unshare(at))
+    pub fn get_mut(&mut self, (id, index): Partition) -> Option<&mut T> {
+        let topic = self.topics.get_mut(&id)?;
+        let at = topic.unshare(topic.find(index).ok()?);
+        if let Some(changed) = &mut self.changed {
+            changed.push((id, at));
+        }
+        Some(Arc::make_mut(&mut topic.values[at].value))
+    }
+
+    /// Notes new and changed values from now on, until [`PartitionMap::share_changes`].
+    pub fn note_changes(&mut self) {
+        self.changed = Some(Vec::new());
+    }
+
+    /// Passes the values that have changed to `agree`, and uses equal ones from its result in their place.
+    pub fn share_changes<'a>(&mut self, agree: impl FnOnce(Vec<Arc<T>>) -> &'a [Arc<T>])
+    where
+        T: PartialEq + 'a,
+    {
+        let mut changed = self.changed.take().unwrap_or_default();
+        changed.retain(|(id, _)| self.topics.contains_key(id));
+        if changed.is_empty() {
+            return;
+        }
+
+        let own = changed.iter().map(|(id, at)| &self.topics[id].values[*at]);
+        let agreed = agree(own.map(|it| Arc::clone(&it.value)).collect());
+        for ((id, at), agreed) in changed.iter().zip(agreed) {
+            let topic = self
+                .topics
+                .get_mut(id)
+                .expect("removed topics are left out");
+            let own = &mut topic.values[*at].value;
+            if !Arc::ptr_eq(own, agreed) && own == agreed {
+                *own = Arc::clone(agreed);
+            }
+        }
     }
 
     /// Returns each of the values, and how many of the rows have it. Panics if the map has one of them.
@@ -140,8 +186,11 @@ impl<T: Clone> PartitionMap<T> {
         });
 
         let first = topic.values.len();
-        let unused = values.map(Box::new).map(|value| Shared { users: 0, value });
+        let unused = values.map(Arc::new).map(|value| Shared { users: 0, value });
         topic.values.extend(unused);
+        if let Some(changed) = &mut self.changed {
+            changed.extend((first..topic.values.len()).map(|at| (id, at)));
+        }
         topic.rows.reserve(rows.len());
         for row in rows {
             let Err(at) = topic.find(row.index) else {
@@ -163,19 +212,36 @@ impl<T: Clone> PartitionMap<T> {
         Some(topic)
     }
 
-    /// Changes some partitions of a topic alike. If those are all, their values stay shared.
-    pub fn change_range(&mut self, id: TopicId, partitions: Range<u32>, change: impl Fn(&mut T)) {
+    /// Changes those of some partitions of a topic that are `outdated`. If the range has all partitions,
+    /// their values stay shared.
+    pub fn change_range(
+        &mut self,
+        id: TopicId,
+        partitions: Range<u32>,
+        is_outdated: impl Fn(&T) -> bool,
+        change: impl Fn(&mut T),
+    ) {
         let Some(topic) = self.topics.get_mut(&id) else {
             return;
         };
         let is_meant = |row: &Row| partitions.contains(&(row.index.0 as u32));
+        let mut change_value = |topic: &mut TopicRows<T>, at: usize| {
+            let value = &mut topic.values[at].value;
+            if is_outdated(value) {
+                change(Arc::make_mut(value));
+                if let Some(changed) = &mut self.changed {
+                    changed.push((id, at));
+                }
+            }
+        };
         if topic.rows.iter().all(is_meant) {
-            return topic.values.iter_mut().for_each(|it| change(&mut it.value));
+            return (0..topic.values.len()).for_each(|at| change_value(topic, at));
         }
 
-        for at in 0..topic.rows.len() {
-            if is_meant(&topic.rows[at]) {
-                change(topic.unshare(at));
+        for row in 0..topic.rows.len() {
+            if is_meant(&topic.rows[row]) {
+                let at = topic.unshare(row);
+                change_value(topic, at);
             }
         }
     }
@@ -260,8 +326,8 @@ mod tests {
         );
 
         *map.get_mut(partition((1, 1))).unwrap() += 1;
-        map.change_range(topic, 2..4, |it| *it += 2);
-        map.change_range(topic, 0..5, |it| *it += 10);
+        map.change_range(topic, 2..4, |_| true, |it| *it += 2);
+        map.change_range(topic, 0..5, |_| true, |it| *it += 10);
 
         let values = Vec::from_iter(map.iter().map(|(_, (_, value))| *value));
         assert_eq!(values, [110, 211, 112, 212, 110]);
@@ -270,5 +336,27 @@ mod tests {
             Vec::from_iter(removed.map(|(_, users)| users)),
             [2, 1, 1, 1]
         );
+    }
+
+    #[test]
+    fn two_maps_share_equal_changes_and_no_others() {
+        let [mut first, mut second] = [(); 2].map(|()| PartitionMap::default());
+        let rows = [row(0, 0), row(1, 1)];
+        let agreed = std::cell::OnceCell::new();
+        for (map, values) in [(&mut first, [100, 200]), (&mut second, [100, 300])] {
+            map.note_changes();
+            map.insert(TopicId([1; 16]), &rows, values.into_iter())
+                .count();
+            map.share_changes(|own| &agreed.get_or_init(|| own)[..]);
+        }
+        let value = |map: &PartitionMap<i32>, index| {
+            let (_, value) = map.get(partition((1, index))).unwrap();
+            (*value, std::ptr::from_ref(value))
+        };
+        assert_eq!(value(&first, 0), value(&second, 0));
+        assert_eq!([value(&first, 1).0, value(&second, 1).0], [200, 300]);
+
+        *second.get_mut(partition((1, 0))).unwrap() += 1;
+        assert_eq!([value(&first, 0).0, value(&second, 0).0], [100, 101]);
     }
 }

@@ -119,7 +119,11 @@ impl Image {
                 }
                 mirrors.links.insert(link.topic.clone(), link);
                 if let Some(topic) = self.topic(id) {
-                    return self.configure_topic(id, &topic.overrides.clone());
+                    return self.configure_topic(
+                        id,
+                        &topic.overrides.clone(),
+                        &super::Derived::default(),
+                    );
                 }
             }
         }

@@ -252,7 +252,11 @@ impl Image {
             TierRecord::Restored(id, ref it) => {
                 tiers.restored.insert(TopicId(id), it.clone());
                 if let Some(topic) = self.topic(TopicId(id)) {
-                    return self.configure_topic(topic.id, &topic.overrides.clone());
+                    return self.configure_topic(
+                        topic.id,
+                        &topic.overrides.clone(),
+                        &super::Derived::default(),
+                    );
                 }
             }
         }

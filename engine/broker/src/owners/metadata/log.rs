@@ -9,6 +9,7 @@ use std::sync::Arc;
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, CoreId, Now, Offset, TopicId};
+use highwater_meta::image::Derived;
 use highwater_meta::record::{
     BatchDecoder, MetadataRecord, MetadataRecordError, decode_batch, encode_batch,
 };
@@ -330,8 +331,10 @@ impl MetadataLog {
             return None;
         }
 
+        let shared = if cx.core.cores > 1 { records.len() } else { 0 };
         let batch = CommittedBatch {
             first: first.0 as u64,
+            derived: (0..shared).map(|_| Derived::default()).collect(),
             records,
             decided_ms: cx.now.wall_ms,
         };

@@ -235,6 +235,7 @@ fn begin_batch(node: &mut TestNode, record: MetadataRecord) {
     let batch = CommittedBatch {
         first: 1,
         records: Arc::new(vec![record]),
+        derived: Arc::default(),
         decided_ms: node.now.wall_ms,
     };
     let MemoryHost { service, out, .. } = &mut node.cores[1].host;
