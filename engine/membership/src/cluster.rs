@@ -49,6 +49,7 @@ pub struct Cluster {
     controller: Option<(NodeId, Epoch)>,
     nodes: BTreeMap<NodeId, Node>,
     removed_disks: BTreeMap<NodeId, Vec<DiskId>>,
+    drained: BTreeSet<NodeId>,
     partitions: PartitionMap<Assignment>,
     /// How many partitions that others could lead as well each node leads.
     led: BTreeMap<NodeId, usize>,
@@ -300,6 +301,21 @@ impl Cluster {
     /// Replaces [`Cluster::removed_disks`] of a node.
     pub fn set_removed_disks(&mut self, node: NodeId, disks: Vec<DiskId>) {
         self.removed_disks.insert(node, disks);
+    }
+
+    /// Whether an operator has drained a node, which then gives up its vote too.
+    #[must_use]
+    pub fn is_drained(&self, node: NodeId) -> bool {
+        self.drained.contains(&node)
+    }
+
+    /// Sets [`Cluster::is_drained`] of a node.
+    pub fn set_drained(&mut self, node: NodeId, is_drained: bool) {
+        if is_drained {
+            self.drained.insert(node);
+        } else {
+            self.drained.remove(&node);
+        }
     }
 
     /// See [`Record::BalanceByDefault`].

@@ -43,7 +43,7 @@ pub use controller::{Controller, Output, Recovery};
 pub use election::ElectionInDoubt;
 pub use member::{Member, MemberState};
 pub use message::{Fence, Order, Rejection, Report};
-pub use metadata_voters::next_voters;
+pub use metadata_voters::{Presence, VoterChange, next_voters};
 pub use placement::{Placed, place};
 pub use record::{Record, Registration};
 pub use slots::{SlotKinds, core_of_slot};

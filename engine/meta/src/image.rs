@@ -264,7 +264,7 @@ impl Image {
         let layer = node_id.map_or(Layer::Cluster, Layer::Node);
         self.dynamic.put(layer, config);
         if let Some(node) = node_id {
-            self.load_removed_disks(node);
+            self.load_node_settings(node);
         }
         self.resolve_mode();
         self.shared.resolve(&self.dynamic, &self.cluster);

@@ -23,6 +23,7 @@ use highwater_store::{LogId, Store, StoreEvent};
 use crate::control_plane::doubts::Doubts;
 use crate::control_plane::joining::Joining;
 use crate::control_plane::role::ControllerRole;
+use crate::control_plane::voters::VoterUpkeep;
 use crate::{Batches, ControlMessage, CorruptBatch, Effect, Outbox, Replicas, Sent, ToSend};
 
 /// What a process knows when it starts.
@@ -51,8 +52,7 @@ pub struct ControlPlane {
     pub(crate) joining: Joining,
     pub(crate) controller_timing: highwater_membership::Timing,
     pub(crate) office: ControllerRole,
-    /// A node that is to keep the metadata log no more, says an operator.
-    pub(crate) leaving: Option<NodeId>,
+    pub(crate) upkeep: VoterUpkeep,
     /// The lease that was over when the controller had something to do: it waits for another one.
     outlived_ns: Option<u64>,
     /// Who leads the metadata log, and since which term.
@@ -104,7 +104,7 @@ impl ControlPlane {
             member: Member::new(start.registration),
             controller_timing: start.controller_timing,
             office: ControllerRole::None,
-            leaving: None,
+            upkeep: VoterUpkeep::default(),
             outlived_ns: None,
             leader: None,
             owes_reports: false,
@@ -398,6 +398,9 @@ impl ControlPlane {
         out: &mut Outbox,
     ) {
         self.member.applied(cluster);
+        if let Some(Change::Registered(_) | Change::Removed(_)) = change {
+            self.upkeep.check_at_ns = 0;
+        }
         if let Record::ControllerElected { node, term } = record {
             let is_mine =
                 matches!(self.office, ControllerRole::Elected(elected) if elected == *term);

@@ -213,6 +213,13 @@ impl Replicator {
         }
     }
 
+    /// As [`ControlPlane::set_lost_nodes`].
+    pub fn set_lost_nodes(&mut self, nodes: Vec<NodeId>) {
+        if let Some(control) = &mut self.local.control {
+            control.set_lost_nodes(nodes);
+        }
+    }
+
     /// As [`ControlPlane::recover`].
     pub fn recover<M>(&mut self, step: &Step<'_, M>, partition: Partition) -> Option<Recovery> {
         self.local

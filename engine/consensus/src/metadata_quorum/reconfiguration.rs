@@ -113,7 +113,8 @@ impl Elector {
     }
 
     /// Whether this node leads, and a majority of the voters has them on disk as they are now.
-    fn are_voters_settled(&self) -> bool {
+    #[must_use]
+    pub fn are_voters_settled(&self) -> bool {
         let Stage::Leading { heard, .. } = &self.stage else {
             return false;
         };

@@ -88,7 +88,11 @@ impl Image {
         ]
     }
 
-    pub(super) fn load_removed_disks(&mut self, node: i32) {
+    /// Copies the settings of a node that [`highwater_membership::Cluster`] needs.
+    pub(super) fn load_node_settings(&mut self, node: i32) {
+        let is_drained = self.mode_of(NodeId(node)) == NodeMode::Drained;
+        self.cluster.set_drained(NodeId(node), is_drained);
+
         let listed = self.dynamic.value(Layer::Node(node), REMOVED_DISKS);
         let disks = listed
             .unwrap_or_default()

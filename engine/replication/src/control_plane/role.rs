@@ -25,6 +25,7 @@ impl ControlPlane {
         let mut controller = Controller::new(now.monotonic_ns, cluster, self.controller_timing);
         self.ended.iter().for_each(|node| controller.lost(*node));
         self.office = ControllerRole::Active(Box::new(controller));
+        self.set_lost_nodes(Vec::new());
         if cluster.nodes().next().is_none() {
             // A new cluster has no release to go back to.
             let version = version::NEWEST;
