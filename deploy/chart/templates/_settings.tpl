@@ -64,7 +64,7 @@ listener.OUTSIDE.protocol: SASL_SSL
 {{- define "highwater.value" }}
 {{- $key := first . }}
 {{- $value := last . }}
-{{- $takesOff := has $key (list "authorization_mode" "balancer_mode" "log_level" "ops_console" "peer_tls") }}
+{{- $takesOff := has $key (list "authorization_mode" "balancer_mode" "healing_mode" "log_level" "ops_console" "peer_tls") }}
 {{- if kindIs "string" $value }}
 {{- $value }}
 {{- else if and (kindIs "bool" $value) $takesOff }}

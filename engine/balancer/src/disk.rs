@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 const SHORT_PERCENT: u64 = 25;
 /// A plan leaves this share of a volume free.
 const RESERVE_PERCENT: u64 = 15;
+/// Replicas leave a volume with less than this free, until it has its reserve again.
+const FILLING_PERCENT: u64 = 10;
 const FULL_PERCENT: u64 = 5;
 const FULL_BYTES_MAX: u64 = 1 << 30;
 /// On a larger volume the percentages apply to this size, or to a third of the volume if that is more.
@@ -36,6 +38,19 @@ impl Disk {
         }
         self.free_bytes
             .saturating_sub(self.percent(RESERVE_PERCENT))
+    }
+
+    /// Whether so little is free that replicas should leave.
+    #[must_use]
+    pub fn is_filling(self) -> bool {
+        self.free_bytes < self.percent(FILLING_PERCENT)
+    }
+
+    /// The bytes that have to leave for the volume to have its reserve.
+    #[must_use]
+    pub fn excess_bytes(self) -> u64 {
+        self.percent(RESERVE_PERCENT)
+            .saturating_sub(self.free_bytes)
     }
 
     /// Whether writes fail, or are about to.

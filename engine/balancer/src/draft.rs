@@ -6,12 +6,16 @@ use std::future::{Future, poll_fn};
 use std::ops::Range;
 use std::task::Poll;
 
+use highwater_membership::rack_rank;
+
 use crate::{Layout, Move, Node, NodeState, Partition};
 
 /// Units of work between two pauses. A unit is a few comparisons.
 const SLICE_WORK: usize = 4096;
 /// The work of copying or freeing a partition.
 const COPY_WORK: usize = 8;
+/// One more rack outweighs any preference for a rack.
+const SPREAD_GAIN: i64 = 1 << 16;
 
 /// What is counted or moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +45,8 @@ pub(crate) struct Draft {
     /// Each topic's name and rows.
     pub topics: Vec<(String, Range<usize>)>,
     pub rows: Vec<Row>,
+    /// By topic: the racks that should lead it, the best first.
+    leader_racks: Vec<Vec<String>>,
     /// By role, then by topic and active node. The totals follow the last topic.
     counts: [Vec<i64>; 2],
     /// By active node: its spare bytes, less the replicas that the plan adds. Replicas that leave free
@@ -54,7 +60,11 @@ pub(crate) struct Draft {
 impl Draft {
     pub async fn new(layout: Layout) -> Draft {
         let active = layout.active_nodes().count();
-        let Layout { mut nodes, topics } = layout;
+        let Layout {
+            mut nodes,
+            topics,
+            mut leader_racks,
+        } = layout;
         nodes.sort_by_key(|it| (it.state != NodeState::Active, it.id));
         let mut draft = Draft {
             spare_bytes: nodes[..active]
@@ -65,12 +75,15 @@ impl Draft {
             active,
             topics: Vec::with_capacity(topics.len()),
             rows: Vec::with_capacity(topics.iter().map(|it| it.1.len()).sum()),
+            leader_racks: Vec::with_capacity(topics.len()),
             counts: [(); 2].map(|()| vec![0; (topics.len() + 1) * active]),
             changes: 0,
             work: Cell::new(0),
         };
         for (topic, (name, partitions)) in topics.into_iter().enumerate() {
             let first = draft.rows.len();
+            let racks = leader_racks.remove(&name).unwrap_or_default();
+            draft.leader_racks.push(racks);
             for original in partitions {
                 let nodes = original
                     .replicas
@@ -184,9 +197,20 @@ impl Draft {
             .count()
     }
 
-    /// Positive if moving a replica spreads its partition better over the racks.
+    /// How well a node's rack suits the leader of a partition; 0 is best.
+    pub fn rank(&self, row: usize, node: usize) -> usize {
+        let preferred = &self.leader_racks[self.rows[row].topic];
+        rack_rank(preferred, self.nodes[node].rack.as_deref())
+    }
+
+    /// Positive if moving a replica spreads its partition over more racks, or over as many better ones.
     pub fn rack_gain(&self, Shift { row, from, to }: Shift) -> i64 {
-        self.rack_mates(row, from, Some(from)) as i64 - self.rack_mates(row, to, Some(from)) as i64
+        let [left, found] = [from, to].map(|node| self.rack_mates(row, node, Some(from)) as i64);
+        if left == 0 && found == 0 {
+            self.rank(row, from) as i64 - self.rank(row, to) as i64
+        } else {
+            (left - found) * SPREAD_GAIN
+        }
     }
 
     /// Whether an active node has the disk space for a replica of a partition, or has its files already.
@@ -208,7 +232,10 @@ impl Draft {
                         && self.rack_gain(shift) >= 0
                         && self.has_space(shift.row, shift.to)
                 }
-                Role::Leader => nodes[1..].contains(&shift.to),
+                Role::Leader => {
+                    nodes[1..].contains(&shift.to)
+                        && self.rank(shift.row, shift.to) <= self.rank(shift.row, shift.from)
+                }
             }
     }
 

@@ -1,5 +1,7 @@
 //! The input of a plan.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::Disk;
@@ -82,9 +84,13 @@ impl Partition {
 
     /// An estimate of the disk space that a new replica takes.
     pub(crate) fn needed_bytes(&self) -> u64 {
-        let bytes = self.weight_bytes();
-        bytes.saturating_add(bytes.min(PREALLOCATION_BYTES_MAX))
+        space_for(self.weight_bytes())
     }
+}
+
+/// An estimate of the disk space that a new replica takes, if its partition has this size.
+pub(crate) fn space_for(bytes: u64) -> u64 {
+    bytes.saturating_add(bytes.min(PREALLOCATION_BYTES_MAX))
 }
 
 /// The nodes, and the partitions of each topic.
@@ -92,6 +98,9 @@ impl Partition {
 pub struct Layout {
     pub nodes: Vec<Node>,
     pub topics: Vec<(String, Vec<Partition>)>,
+    /// `leader.racks` of the topics that have any.
+    #[serde(default)]
+    pub leader_racks: BTreeMap<String, Vec<String>>,
 }
 
 impl Layout {

@@ -9,6 +9,10 @@ use crate::draft::{Draft, Role, Shift};
 
 impl Draft {
     pub async fn place_leaders(&mut self) {
+        for row in 0..self.rows.len() {
+            self.lead_from_best_rack(row);
+            self.pace(self.rows[row].nodes.len()).await;
+        }
         self.level(Role::Leader).await;
         for topic in (0..self.topics.len()).map(Some).chain([None]) {
             while let Some(chain) = self.find_chain(topic).await {
@@ -16,6 +20,19 @@ impl Draft {
                     .into_iter()
                     .for_each(|it| self.apply(Role::Leader, it));
             }
+        }
+    }
+
+    fn lead_from_best_rack(&mut self, row: usize) {
+        let Some(from) = self.holders(Role::Leader, row).next() else {
+            return;
+        };
+        let better = (self.holders(Role::Replica, row))
+            .filter(|to| self.rank(row, *to) < self.rank(row, from))
+            .map(|to| Shift { row, from, to })
+            .filter(|shift| self.allows(Role::Leader, *shift));
+        if let Some(shift) = better.min_by_key(|shift| self.rank(row, shift.to)) {
+            self.apply(Role::Leader, shift);
         }
     }
 

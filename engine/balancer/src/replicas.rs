@@ -12,6 +12,7 @@ impl Draft {
             (
                 !self.has_space(row, *it),
                 self.rack_mates(row, *it, without),
+                self.rank(row, *it),
                 in_topic[*it],
                 total[*it],
             )

@@ -9,6 +9,24 @@ use crate::Layout;
 /// A topic id and a partition index, where a page of partitions begins.
 pub type Cursor = ([u8; 16], i32);
 
+/// What the controller does about lost nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Healing {
+    pub is_on: bool,
+    pub delay_ms: u64,
+    /// The nodes that have been down for that long, and whose replicas and votes go to others.
+    pub lost_nodes: Vec<i32>,
+    /// Nodes have been down for that long, but too many are down to rebuild anything.
+    pub is_held_back: bool,
+    /// Partitions with a replica on a lost node.
+    pub partitions_left: usize,
+    /// Those of them that have no leader to copy from.
+    pub without_leader: usize,
+    /// Those of them for which no other node has space.
+    pub without_space: usize,
+}
+
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -26,6 +44,8 @@ pub struct Report {
     pub moves_started: u64,
     /// Partitions that still lack the replica of a replaced node.
     pub refills_left: usize,
+    /// `None` from the controller of an earlier release.
+    pub healing: Option<Healing>,
     /// The first partitions that hold up a replacement, because too few of their voters survive it.
     pub blockers: Vec<(String, i32)>,
     /// Why nodes were rejected in the last seconds.

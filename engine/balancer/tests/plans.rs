@@ -19,7 +19,7 @@ fn cluster(racks: &[&str], partitions: &[&[i32]]) -> Layout {
     };
     let mut layout = Layout {
         nodes: (1..).zip(racks).map(node).collect(),
-        topics: Vec::new(),
+        ..Layout::default()
     };
     for (index, replicas) in (0..).zip(partitions) {
         let (replicas, factor) = (replicas.to_vec(), replicas.len());
@@ -346,5 +346,40 @@ fn a_large_disk_has_a_smaller_share_in_reserve() {
             rejects_writes: false,
         };
         assert_eq!(total_bytes - disk.spare_bytes(), reserve_gib << 30);
+    }
+}
+
+#[test]
+fn plans_end_with_each_leader_in_the_best_rack_of_its_topic() {
+    for seed in 0..300 {
+        let prng = &mut Prng::new(seed);
+        let mut layout = random(prng);
+        for node in &mut layout.nodes {
+            node.rack = Some(prng.below(4).to_string());
+        }
+        let preferred = vec!["2".to_owned(), "0".to_owned()];
+        layout
+            .leader_racks
+            .insert("0".to_owned(), preferred.clone());
+
+        let rounds = (0..20).position(|_| balance(&mut layout).is_empty());
+        assert!(rounds.is_some(), "seed {seed}: the plans do not end");
+
+        let rack = |node: &i32| layout.nodes[*node as usize - 1].rack.as_ref();
+        let present = preferred.iter().filter(|it| {
+            layout
+                .nodes
+                .iter()
+                .any(|node| node.rack.as_ref() == Some(it))
+        });
+        for partition in &layout.topics[0].1 {
+            let racks = Vec::from_iter(partition.replicas.iter().filter_map(rack));
+            let mut wanted = present.clone().take(racks.len());
+            assert!(
+                wanted.next().is_none_or(|it| it == racks[0])
+                    && wanted.all(|it| racks.contains(&it)),
+                "seed {seed}: {racks:?}"
+            );
+        }
     }
 }

@@ -58,6 +58,7 @@ pub struct Cluster {
     /// Some partition has had an unclean election.
     had_unclean_election: bool,
     balances_by_default: bool,
+    heals_by_default: bool,
     /// The partitions that the controller is moving.
     automatic: BTreeSet<Partition>,
     /// The number of partitions that lack the replica of a replaced node.
@@ -123,6 +124,10 @@ impl Cluster {
             }
             Record::BalanceByDefault => {
                 self.balances_by_default = true;
+                None
+            }
+            Record::HealByDefault => {
+                self.heals_by_default = true;
                 None
             }
             Record::Finalize { version } => (*version > self.version()).then(|| {
@@ -193,6 +198,7 @@ impl Cluster {
             | Record::Register { .. }
             | Record::Elect { .. }
             | Record::BalanceByDefault
+            | Record::HealByDefault
             | Record::Finalize { .. } => None,
         }
     }
@@ -316,6 +322,12 @@ impl Cluster {
         } else {
             self.drained.remove(&node);
         }
+    }
+
+    /// See [`Record::HealByDefault`].
+    #[must_use]
+    pub fn heals_by_default(&self) -> bool {
+        self.heals_by_default
     }
 
     /// See [`Record::BalanceByDefault`].

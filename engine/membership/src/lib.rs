@@ -44,7 +44,7 @@ pub use election::ElectionInDoubt;
 pub use member::{Member, MemberState};
 pub use message::{Fence, Order, Rejection, Report};
 pub use metadata_voters::{Presence, VoterChange, next_voters};
-pub use placement::{Placed, place};
+pub use placement::{Placed, place, prefer_racks, rack_rank};
 pub use record::{Record, Registration};
 pub use slots::{SlotKinds, core_of_slot};
 pub use spreading::CoreLoads;

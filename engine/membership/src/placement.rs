@@ -62,6 +62,46 @@ pub fn place(
     Some(placed)
 }
 
+/// The position of a rack among the `preferred` ones. All other racks share the position after the last.
+#[must_use]
+pub fn rack_rank(preferred: &[String], rack: Option<&str>) -> usize {
+    let position = preferred.iter().position(|it| Some(it.as_str()) == rack);
+    position.unwrap_or(preferred.len())
+}
+
+/// Gives new partitions a replica in each preferred rack, as far as they have replicas, and puts those
+/// first. No partition ends up in fewer racks than before.
+pub fn prefer_racks(placed: &mut [Placed], nodes: &[(NodeId, Option<&str>)], preferred: &[String]) {
+    if preferred.is_empty() {
+        return;
+    }
+    let racks = BTreeMap::from_iter(nodes.iter().copied());
+    let rank = |node: &NodeId| rack_rank(preferred, racks[node]);
+    let mut by_rank = vec![Vec::new(); preferred.len() + 1];
+    racks
+        .keys()
+        .for_each(|node| by_rank[rank(node)].push(*node));
+    by_rank.truncate(preferred.len());
+    by_rank.retain(|rack| !rack.is_empty());
+
+    let mut turns = vec![placed.first().map_or(0, |it| it.core_slot as usize); by_rank.len()];
+    for placed in placed {
+        let mut replicas = placed.replicas.to_vec();
+        replicas.sort_by_key(rank);
+
+        // If a rack lacks a replica, all replicas are in different racks, and the last is the least wanted.
+        for (rack, turn) in by_rank.iter().zip(&mut turns).take(replicas.len()) {
+            if !replicas.iter().any(|node| rack.contains(node)) {
+                replicas.pop();
+                replicas.push(rack[*turn % rack.len()]);
+                replicas.sort_by_key(rank);
+                *turn += 1;
+            }
+        }
+        placed.replicas = replicas.into();
+    }
+}
+
 /// The leader, and followers behind it. Who comes first of them changes with each round, so that what a
 /// node led goes to all others when it dies.
 fn replicas(
@@ -137,6 +177,35 @@ mod tests {
                     |it: &Placed, node| it.replicas[0] == node && it.core_slot % cores == core;
                 assert_eq!(count_of(&placed, is_up), [12 / cores as usize; 3]);
             }
+        }
+    }
+
+    #[test]
+    fn preferred_racks_get_the_first_replicas_and_share_them_evenly() {
+        let racks = ["a", "a", "b", "b", "c", "c", "d", "d", "e", "e"];
+        let nodes = Vec::from_iter((0..).map(NodeId).zip(racks.map(Some)));
+        let preferred = ["d", "unknown", "b"].map(str::to_owned);
+        for factor in 1..=6 {
+            let mut placed = place(&nodes, factor, (0, 90)).unwrap();
+            prefer_racks(&mut placed, &nodes, &preferred);
+
+            for placed in &placed {
+                let mut found =
+                    Vec::from_iter(placed.replicas.iter().map(|it| racks[it.0 as usize]));
+                found.dedup();
+                assert!(
+                    found.iter().zip(["d", "b"]).all(|(a, b)| *a == b),
+                    "{found:?}"
+                );
+                found.sort_unstable();
+                found.dedup();
+                assert_eq!(found.len(), factor.min(5), "{placed:?}");
+            }
+            let leaders = count_of(&placed, |it, node| it.replicas[0] == node);
+            assert!(
+                leaders.iter().all(|it| it.abs_diff(45) <= 10),
+                "{factor}: {leaders:?}"
+            );
         }
     }
 

@@ -58,6 +58,8 @@ pub enum Record {
     Finalize { version: u16 },
     /// The cluster is new, so its balancer is on unless an operator turns it off.
     BalanceByDefault,
+    /// The cluster is new, so it rebuilds the replicas of lost nodes unless an operator turns that off.
+    HealByDefault,
     /// The leader of a partition has asked for other voters, or asks for nothing any more: then they are
     /// those that there are.
     ChangeVoters {

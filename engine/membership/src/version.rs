@@ -13,6 +13,7 @@
 //! | 5 | | new partitions map to cores by ranges; share and Streams groups; tiered storage |
 //! | 5 | | mirrors; roles |
 //! | 6 | | bucket format 2; checkpoints; claims; attached topics; retention floors |
+//! | 6 | | healing; preferred racks for leaders |
 
 /// Its name among Kafka's features.
 pub const FEATURE: &str = "cluster.version";
@@ -59,5 +60,7 @@ pub const ROLES: u16 = 5;
 
 /// Bucket format 2, checkpoints, claims, attached topics and retention floors.
 pub const ARCHIVE: u16 = 6;
+/// The settings of healing, and preferred racks for leaders.
+pub const HEALING: u16 = 6;
 /// Both ends of a link narrow their windows while small appends use it.
 pub const NARROW_WINDOWS: u16 = 6;

@@ -322,6 +322,8 @@ impl Image {
             ..former
         });
 
+        self.placement_version +=
+            u64::from(topic.config.leader_racks != former.config.leader_racks);
         self.tiers.follow(&topic);
         self.topics.insert(id, topic);
         self.configure_quorums(id);

@@ -184,6 +184,8 @@ pub enum MetadataRecord {
     },
     /// Since version 6. It precedes the record that starts the work.
     Delegation(Box<crate::image::delegations::Delegation>),
+    /// Since version 6: the cluster heals unless an operator turns that off.
+    HealedByDefault,
 }
 
 /// Bytes that `Debug` omits.

@@ -55,6 +55,7 @@ pub(crate) async fn whole_report(client: &Client) -> Result<Option<Report>, Comm
     while whole.next.is_some() {
         let more = required(page(client, whole.next).await?)?;
         whole.next = more.next;
+        whole.layout.leader_racks.extend(more.layout.leader_racks);
         for (topic, partitions) in more.layout.topics {
             partitions
                 .into_iter()

@@ -49,7 +49,37 @@ async fn drain(client: &Client, leaving: &[i32]) -> Result<(), CommandError> {
     for node in leaving {
         partition::drain_silently(client, *node).await?;
     }
-    Ok(())
+    await_votes(client, &layout, leaving).await
+}
+
+/// Waits until the leaving nodes have given up their votes, so that stopping them costs no voter. They keep
+/// those if fewer than three nodes stay, and under the controller of an earlier release.
+async fn await_votes(
+    client: &Client,
+    layout: &Layout,
+    leaving: &[i32],
+) -> Result<(), CommandError> {
+    let report = super::balancer::report(client).await?.unwrap_or_default();
+    let nodes = report.layout.active_nodes();
+    let staying = nodes.filter(|it| layout.is_up(it.id) && !leaving.contains(&it.id));
+    if report.healing.is_none() || staying.count() < 3 {
+        return Ok(());
+    }
+
+    let (mut waiting, deadline_ns) = (Waiting::default(), client.now().plus_ms(REMOVAL_MS));
+    loop {
+        let voters = client.call(Target::Any, &DescribeVoters).await?;
+        let Some((node, ..)) = voters.iter().find(|(id, ..)| leaving.contains(id)) else {
+            return Ok(());
+        };
+        if client.now().reached(deadline_ns) {
+            return Err(CommandError::Failed(format!(
+                "node {node} is still a metadata voter; see `highwater cluster status`, and try again"
+            )));
+        }
+        let text = format!("Waiting for node {node} to give up its vote.");
+        waiting.on(client.now(), &text).await;
+    }
 }
 
 async fn remove(client: &Client, node: i32) -> Result<(), CommandError> {

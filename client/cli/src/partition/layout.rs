@@ -102,7 +102,7 @@ impl Layout {
         });
         let mut layout = highwater_balancer::Layout {
             nodes: nodes.collect(),
-            topics: Vec::new(),
+            ..Default::default()
         };
         for Place {
             topic,

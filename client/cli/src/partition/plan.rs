@@ -193,7 +193,7 @@ mod tests {
         });
         let mut layout = Layout {
             nodes: nodes.into(),
-            topics: Vec::new(),
+            ..Layout::default()
         };
         layout.push(
             "t",

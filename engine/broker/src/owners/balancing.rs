@@ -1,8 +1,8 @@
-//! What the active controller does without an operator: it admits and replaces nodes, and balances.
+//! What the active controller does without an operator: it admits and replaces nodes, heals, and balances.
 //!
 //! ```text
 //!  loads ──▶ survey ──▶ layout ──▶ highwater_balancer ──▶ plan ──▶ moves ──▶ metadata records
-//!              ▲ └── replicas to vacate or refill, leaders to restore ──────────▲
+//!              ▲ └── replicas to vacate, refill or repair, leaders to restore ──▲
 //!  applicants ─┴── ids to reserve, nodes to remove ─────────────────────────────┘
 //! ```
 //! It decides only while the whole metadata log is applied, so it never overrides a change in flight. It
@@ -10,29 +10,37 @@
 //! state here may be lost: the next controller starts with a survey.
 
 mod applicants;
+mod healing;
 mod holds;
+mod leaders;
 pub(crate) mod loads;
 mod moves;
+mod outages;
+mod repairs;
 mod survey;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
 
-use highwater_balancer::{Cursor, Disk, Layout, Node, NodeState, Plan, Planning, Report};
+use highwater_balancer::{
+    Cursor, Disk, INTERNAL_REPLICAS, Layout, Node, NodeState, Plan, Planning, Report,
+};
 use highwater_base::{NodeId, Now, PartitionIndex, TopicId};
 use highwater_consensus::{Incarnation, Partition};
 use highwater_membership::version::BALANCER;
-use highwater_meta::MetadataRecord;
 use highwater_meta::change::LoadReport;
 use highwater_meta::config::balancer::NodeMode;
+use highwater_meta::{Image, MetadataRecord, internal_topics};
 
 use self::applicants::Applicants;
+use self::healing::Healing;
 use self::holds::Holds;
+use self::leaders::Leaders;
 use self::loads::KnownLoad;
 use self::moves::Moves;
-use self::survey::{Findings, Survey};
+use self::survey::{Findings, Survey, rack_of_majority};
 use crate::core::Core;
 use crate::parts::context::Context;
 
@@ -80,6 +88,7 @@ pub(crate) struct Balancing {
     findings: Findings,
     moves: Moves,
     holds: Holds,
+    healing: Healing,
     is_balanced: bool,
     /// When the present imbalance of load is acted on, and the earliest time for the next one.
     act_at_ns: Option<u64>,
@@ -150,8 +159,17 @@ impl Balancing {
             });
         Layout {
             nodes: nodes.collect(),
-            topics: Vec::new(),
+            ..Layout::default()
         }
+    }
+
+    /// The nodes that new partitions should avoid, because their disks are below the reserve.
+    pub fn nodes_without_space(&self) -> Vec<i32> {
+        let disks = self
+            .disks
+            .iter()
+            .filter(|(_, disk)| disk.spare_bytes() == 0);
+        disks.map(|(it, _)| it.node.0).collect()
     }
 
     /// Handles the report of a core of `node`.
@@ -183,6 +201,7 @@ impl Balancing {
         self.applicants
             .step(cx.core, now, &self.findings, &mut records);
         self.note_nodes(cx.core, now, &mut records);
+        self.note_outages(cx.core, now);
         // Each source of records has a step of its own, so that no batch changes anything twice.
         if records.is_empty() {
             self.moves.start(&cx.core.image, &mut records);
@@ -265,7 +284,8 @@ impl Balancing {
             && self.findings.is_current
             && self.findings.short + self.findings.lost_replicas == 0
             && self.surveyed == core.image.placement_version();
-        let survey_at_ns = if is_quiet && self.survey_at_ns > 0 {
+        let has_repairs = self.findings.stranded.all + self.findings.due_leaders > 0;
+        let survey_at_ns = if is_quiet && !has_repairs && self.survey_at_ns > 0 {
             self.idle_until_ns
         } else {
             self.survey_at_ns
@@ -273,16 +293,7 @@ impl Balancing {
         if matches!(self.phase, Phase::Idle) && now.reached(survey_at_ns) {
             self.is_balanced &= is_quiet;
             self.surveyed = core.image.placement_version();
-            let is_steady = self.is_on && now.reached(after(core, self.changed_at, 1));
-            self.phase = Phase::Surveying(Box::new(Survey {
-                layout: self.layout(core, now),
-                plans: is_steady && self.absentee().is_none() && self.moves.left(&core.image) == 0,
-                vacates: self.findings.is_current && self.findings.blockers.is_empty(),
-                transfers: is_steady && now.reached(self.transfer_pause.1),
-                gives_up: now.reached(after(core, self.changed_at, PATIENCE)),
-                held: self.holds.nodes(&core.image, now),
-                ..Survey::default()
-            }));
+            self.phase = Phase::Surveying(Box::new(self.begin_survey(core, now)));
         }
         match std::mem::take(&mut self.phase) {
             Phase::Idle => {}
@@ -297,20 +308,55 @@ impl Balancing {
         }
     }
 
+    fn begin_survey(&mut self, core: &Core, now: Now) -> Survey {
+        let is_steady = now.reached(after(core, self.changed_at, 1));
+        let is_calm = is_steady && self.absentee().is_none() && self.moves.left(&core.image) == 0;
+        let layout = self.layout(core, now);
+
+        let mut leaders = Leaders::default();
+        leaders.transfers = is_steady && now.reached(self.transfer_pause.1);
+        leaders.balances = self.is_on;
+        leaders.held = self.holds.nodes(&core.image, now);
+
+        let nodes = core.image.cluster.nodes();
+        Survey {
+            plans: is_calm && self.is_on,
+            vacates: self.findings.is_current && self.findings.blockers.is_empty(),
+            gives_up: now.reached(after(core, self.changed_at, PATIENCE)),
+            leaders,
+            repairs: self.begin_repairs(core, now, &layout, is_calm),
+            findings: Findings {
+                replicas: nodes.map(|it| (it.incarnation.node, 0)).collect(),
+                ..Findings::default()
+            },
+            layout,
+            ..Survey::default()
+        }
+    }
+
     /// A node that is expected back. A plan without it would have to be undone.
     fn absentee(&self) -> Option<&(Incarnation, NodeState)> {
-        self.nodes
-            .iter()
-            .find(|it| !matches!(it.1, NodeState::Active | NodeState::Drained))
+        self.nodes.iter().find(|(it, state)| match state {
+            NodeState::Active | NodeState::Drained => false,
+            NodeState::Down => !self.is_given_up(it.node),
+            NodeState::Unhealthy | NodeState::Maintenance | NodeState::Replacing => true,
+        })
     }
 
     fn end_survey(
         &mut self,
         cx: &mut Context<'_>,
-        survey: Survey,
+        mut survey: Survey,
         records: &mut Vec<MetadataRecord>,
     ) {
-        let (now, found) = (cx.now, survey.findings);
+        let now = cx.now;
+        let found = Findings {
+            misled: survey.leaders.misled,
+            held: survey.leaders.waiting,
+            due_leaders: survey.leaders.due,
+            stranded: survey.repairs.stranded,
+            ..survey.findings
+        };
         let replaced = self
             .nodes
             .iter()
@@ -320,8 +366,8 @@ impl Balancing {
             self.applicants.remove(cx.core, node, records);
         }
         let core = &*cx.core;
-        if survey.transfers {
-            let delays = if found.misled == 0 {
+        if survey.leaders.transfers {
+            let delays = if found.due_leaders == 0 {
                 0
             } else {
                 (2 * self.transfer_pause.0).clamp(1, REST)
@@ -337,6 +383,9 @@ impl Balancing {
         };
         self.idle_until_ns = now.plus_ms(SURVEY_MS + partitions);
         self.moves.refills = survey.refills;
+        self.moves.reorders = survey.leaders.reorders;
+        survey.repairs.relieve_disks(core, &survey.layout);
+        self.queue_repairs(core, now, survey.repairs);
         if found.overflowing > 0 {
             tracing::warn!(
                 partitions = found.overflowing,
@@ -344,7 +393,8 @@ impl Balancing {
             );
             self.paused_until_ns = after(core, now, REST);
         }
-        if survey.plans && found.moving + found.short == 0 && now.reached(self.paused_until_ns) {
+        let is_idle = found.moving + found.short + self.moves.left(&core.image) == 0;
+        if survey.plans && is_idle && now.reached(self.paused_until_ns) {
             self.phase = Phase::Planning(Planning::new(survey.layout));
         } else {
             self.is_balanced = false;
@@ -403,6 +453,11 @@ impl Balancing {
         text.to_owned()
     }
 
+    fn rejections(&self) -> Vec<String> {
+        let links = self.rejections.keys().cloned();
+        links.chain(self.applicants.rejections()).collect()
+    }
+
     /// The state, and the partitions from `page` on.
     pub fn report(&self, core: &Core, now: Now, page: Option<Cursor>) -> Report {
         let (mut layout, cluster) = (self.layout(core, now), &core.image.cluster);
@@ -421,13 +476,9 @@ impl Balancing {
             moves_left: self.moves.left(&core.image),
             moves_started: self.moves.started,
             refills_left: cluster.refills_left(),
+            healing: Some(self.healing_report(core)),
             blockers: self.findings.blockers.clone(),
-            rejections: self
-                .rejections
-                .keys()
-                .cloned()
-                .chain(self.applicants.rejections())
-                .collect(),
+            rejections: self.rejections(),
             disks: cluster
                 .nodes()
                 .map(|it| (it.registration.node.0, it.registration.disk.0))

@@ -34,6 +34,7 @@ use self::backlog::Backlog;
 use self::changes::Changes;
 use self::controller::NodeMetadata;
 use crate::base::message::{CommittedBatch, Message};
+use crate::owners::balancing::Balancing;
 use crate::owners::cluster::discovery::follow_nodes;
 use crate::owners::logins::Logins;
 use crate::owners::replicas::throttles::limit_replication;
@@ -111,6 +112,11 @@ impl Metadata {
     /// On core 0: the metadata log.
     pub fn log_id(&self) -> Option<LogId> {
         self.node.as_ref().map(|node| node.log.id)
+    }
+
+    /// On core 0 of the active controller: its balancer.
+    pub fn balancing(&self) -> Option<&Balancing> {
+        self.node.as_ref()?.balancing.as_deref()
     }
 
     /// Core 0 has sent a batch.

@@ -15,8 +15,20 @@ impl Shard {
     /// On the active controller: the state of the balancer, with the first page of partitions.
     #[must_use]
     pub fn balancer_report(&self, now: highwater_base::Now) -> Option<highwater_balancer::Report> {
-        let balancing = self.owners.metadata.node.as_ref()?.balancing.as_ref()?;
+        let balancing = self.owners.metadata.balancing()?;
         Some(balancing.report(&self.core, now, Some(Default::default())))
+    }
+
+    /// On the active controller: the metadata voters.
+    #[must_use]
+    pub fn metadata_voters(&self) -> Option<Vec<highwater_base::NodeId>> {
+        let control = self.core.control().filter(|it| it.is_controller())?;
+        Some(control.voters().nodes())
+    }
+
+    /// All partitions, by the metadata that this core has applied.
+    pub fn assignments(&self) -> impl Iterator<Item = (Partition, &Assignment)> {
+        self.core.image.cluster.partitions()
     }
 
     /// The number of partitions that have a log on this core.

@@ -1,4 +1,6 @@
-//! The settings of the balancer, and the modes of a node.
+//! The settings of the balancer and of healing, and the modes of a node.
+
+use std::ops::RangeInclusive;
 
 use highwater_wire::{BALANCER_MODE, NODE_MODE};
 
@@ -8,8 +10,12 @@ use super::topic::ConfigType;
 
 pub(super) const MODES: [&str; 3] = ["auto", "on", "off"];
 const RATE: &str = "balancer.bytes.per.second";
+pub(crate) const HEALING_MODE: &str = "healing.mode";
+pub(crate) const HEALING_DELAY: &str = "healing.delay.ms";
+/// From a second to a year.
+pub(super) const HEALING_DELAYS_MS: RangeInclusive<u64> = 1_000..=31_536_000_000;
 
-pub(super) const KEYS: [BrokerKey; 3] = [
+pub(super) const KEYS: [BrokerKey; 5] = [
     BrokerKey {
         name: BALANCER_MODE,
         kind: ConfigType::String,
@@ -23,6 +29,25 @@ pub(super) const KEYS: [BrokerKey; 3] = [
         documentation: "Bytes of older records per second that a node sends, and receives, for the \
                         controller's moves.",
         setting: Setting::Positive(|node| node.balancer_bytes_per_second.to_string()),
+    },
+    BrokerKey {
+        name: HEALING_MODE,
+        kind: ConfigType::String,
+        documentation: "Whether the controller rebuilds the replicas of lost nodes and relieves disks that \
+                        are filling: on, off, or auto, which is on unless an earlier release founded the \
+                        cluster.",
+        setting: Setting::Choice(&MODES, |node| node.healing_mode.clone()),
+    },
+    BrokerKey {
+        name: HEALING_DELAY,
+        kind: ConfigType::Long,
+        documentation: "A node counts as lost when it has been down for this long, unless it is in \
+                        maintenance.",
+        setting: Setting::Within(
+            *HEALING_DELAYS_MS.start() as i64,
+            *HEALING_DELAYS_MS.end() as i64,
+            |node| node.healing_delay_ms as i64,
+        ),
     },
     BrokerKey {
         name: NODE_MODE,
@@ -66,6 +91,24 @@ impl DynamicConfig {
             .value(Layer::Cluster, BALANCER_MODE)
             .unwrap_or(&node.balancer_mode);
         (mode != "auto").then_some(mode == "on")
+    }
+
+    /// Whether healing is turned on; `None` for `auto`.
+    #[must_use]
+    pub fn healing_switch(&self, node: &NodeConfig) -> Option<bool> {
+        let mode = self
+            .value(Layer::Cluster, HEALING_MODE)
+            .unwrap_or(&node.healing_mode);
+        (mode != "auto").then_some(mode == "on")
+    }
+
+    /// `healing.delay.ms` in force.
+    #[must_use]
+    pub fn healing_delay_ms(&self, node: &NodeConfig) -> u64 {
+        let delay_ms = self
+            .value(Layer::Cluster, HEALING_DELAY)
+            .and_then(|it| it.parse().ok());
+        delay_ms.unwrap_or(node.healing_delay_ms)
     }
 
     /// `balancer.bytes.per.second` in force.

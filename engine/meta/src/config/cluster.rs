@@ -67,6 +67,16 @@ impl NodeConfig {
                 "100 to 3600000",
             );
         }
+        if !balancer::MODES.contains(&&self.healing_mode[..]) {
+            return wrong("healing_mode", &self.healing_mode[..], "auto, on or off");
+        }
+        if !balancer::HEALING_DELAYS_MS.contains(&self.healing_delay_ms) {
+            return wrong(
+                "healing_delay_ms",
+                self.healing_delay_ms,
+                "1000 to 31536000000",
+            );
+        }
         if self.balancer_bytes_per_second == 0 {
             return wrong("balancer_bytes_per_second", 0, "1 or more");
         }

@@ -86,6 +86,8 @@ pub struct NodeConfig {
     pub balancer_mode: String,
     pub balancer_bytes_per_second: u64,
     pub balancer_delay_ms: u64,
+    pub healing_mode: String,
+    pub healing_delay_ms: u64,
     pub direct_cores_max: usize,
     pub steering: bool,
     pub cores: usize,

@@ -48,6 +48,8 @@ enum Rule {
     Replicas,
     /// A list of topic keys, which may be empty.
     Keys,
+    /// A list of different names of racks, which may be empty.
+    Racks,
 }
 
 /// One key of the table.
@@ -79,6 +81,10 @@ pub const THROTTLED_REPLICAS: [&str; 2] = [
 
 /// The key that lists the settings of a mirror's copy which do not follow the source.
 pub const MIRROR_LOCAL_KEYS_NAME: &str = keys::MIRROR_LOCAL_KEYS.name;
+
+/// The key that lists the racks which should lead a topic's partitions, the best first.
+pub const LEADER_RACKS_NAME: &str = keys::LEADER_RACKS.name;
+const LEADER_RACKS_MAX: usize = 16;
 
 /// How Kafka configures `__consumer_offsets`.
 pub const OFFSETS_TOPIC_CONFIG: [(&str, &str); 3] = [
@@ -124,6 +130,8 @@ pub struct TopicConfig {
     pub mirror: Option<Box<str>>,
     /// The topic serves the records of a bucket, and accepts none.
     pub is_attached: bool,
+    /// `leader.racks`
+    pub leader_racks: Vec<String>,
     /// Shared with the defaults until the first override.
     values: Arc<BTreeMap<&'static str, Arc<str>>>,
 }
@@ -150,6 +158,7 @@ impl Default for TopicConfig {
             imports: false,
             mirror: None,
             is_attached: false,
+            leader_racks: Vec::new(),
             values: Arc::default(),
         };
         KEYS.iter().for_each(|key| (key.set_fields)(&mut config));
@@ -316,6 +325,15 @@ impl ConfigKey {
                 let names: BTreeSet<&str> = names.collect::<Option<_>>()?;
                 Some(Vec::from_iter(names).join(","))
             }
+            Rule::Racks if value.is_empty() => Some(String::new()),
+            Rule::Racks => {
+                let racks = Vec::from_iter(value.split(',').map(str::trim));
+                let is_name = |rack: &&str| !rack.is_empty() && !rack.contains(char::is_control);
+                let is_valid = racks.len() <= LEADER_RACKS_MAX
+                    && racks.iter().all(is_name)
+                    && BTreeSet::from_iter(&racks).len() == racks.len();
+                is_valid.then(|| racks.join(","))
+            }
             Rule::Boolean => {
                 let value = value.to_ascii_lowercase();
                 (value == "true" || value == "false").then_some(value)
@@ -354,6 +372,7 @@ impl Rule {
             Rule::Boolean => "true or false".to_string(),
 
             Rule::Keys => "a list of topic keys".to_string(),
+            Rule::Racks => format!("a list of at most {LEADER_RACKS_MAX} different racks"),
             Rule::Ratio => "0.0 to 1.0".to_string(),
             Rule::Replicas => "* or a list of PARTITION:BROKER".to_string(),
         }
@@ -477,7 +496,12 @@ mod tests {
             config.set(name, value).expect("taken");
             assert_eq!(config.value(find(name).expect("known")), value);
         }
-        assert_eq!(KEYS.len(), KAFKA_DEFAULTS.len());
+        let is_listed = |key: &str| KAFKA_DEFAULTS.iter().any(|(name, _)| *name == key);
+        let others = KEYS
+            .iter()
+            .map(|key| key.name)
+            .filter(|key| !is_listed(key));
+        assert_eq!(Vec::from_iter(others), ["leader.racks"]);
         config.values = Arc::default();
         assert_eq!(config, TopicConfig::default());
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, NodeId};
 use highwater_membership::version::{
-    ARCHIVE, BALANCER, COMPACTION, QUEUES, SECURITY, TIERING, TRANSACTIONS,
+    ARCHIVE, BALANCER, COMPACTION, HEALING, QUEUES, SECURITY, TIERING, TRANSACTIONS,
 };
 use highwater_security::authorizer::{MODE_KEY, Mode};
 use highwater_wire::{BALANCER_MODE, NODE_MODE};
@@ -15,6 +15,7 @@ use super::{
     ChangeError, ChangeOutcome, Changed, ConfigChange, ConfigOperation, ConfigTarget,
     check_not_internal, known_topic, refuse, repeated,
 };
+use crate::config::balancer::{HEALING_DELAY, HEALING_MODE};
 use crate::config::broker::{self, BrokerConfigError, Layer, Setting};
 use crate::config::group;
 use crate::config::shared::{PUBLISHED, PUBLISHED_BYTES_MAX};
@@ -86,6 +87,7 @@ pub(super) fn check_version(name: &str, value: &str, image: &Image) -> Result<()
     );
     let needed = match name {
         BALANCER_MODE | NODE_MODE => BALANCER,
+        HEALING_MODE | HEALING_DELAY | topic::LEADER_RACKS_NAME => HEALING,
         MODE_KEY => SECURITY,
         _ if topic::protects_records(name, value) && !mutant("O66") => ARCHIVE,
         ENABLE if value == "true" => TIERING,

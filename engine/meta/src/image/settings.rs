@@ -32,11 +32,13 @@ impl Image {
     pub(super) fn apply_defaults(&mut self) {
         let of_quorums = |it: &TopicConfig| (it.min_insync(), it.allows_unclean());
         let former = of_quorums(&self.defaults);
+        let former_racks = std::mem::take(&mut self.defaults.leader_racks);
         self.settings_version += 1;
         self.defaults = self
             .dynamic
             .topic_defaults(&self.file_defaults, self.node_id);
         self.shared.apply_to(&mut self.defaults);
+        self.placement_version += u64::from(self.defaults.leader_racks != former_racks);
 
         // Most topics have the same overrides as others, and then share one configuration.
         let mut by_overrides = BTreeMap::new();

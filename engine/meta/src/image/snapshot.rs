@@ -219,11 +219,12 @@ impl Image {
                     disk_id,
                     address: address.to_owned(),
                 });
-        notes.chain(admitted).chain(
-            self.cluster
-                .balances_by_default()
-                .then_some(MetadataRecord::BalancedByDefault),
-        )
+        let balances = self.cluster.balances_by_default();
+        let heals = self.cluster.heals_by_default();
+        notes
+            .chain(admitted)
+            .chain(balances.then_some(MetadataRecord::BalancedByDefault))
+            .chain(heals.then_some(MetadataRecord::HealedByDefault))
     }
 
     fn nodes(&self) -> impl Iterator<Item = MetadataRecord> {
@@ -318,6 +319,7 @@ mod tests {
                 &[3, 1, 2].map(NodeId),
             ),
             MetadataRecord::BalancedByDefault,
+            MetadataRecord::HealedByDefault,
             MetadataRecord::NodeAdmitted {
                 node_id: 3,
                 disk_id: [3; 16],

@@ -33,7 +33,14 @@ pub const RETENTION_KEYS: [&str; 6] = [
 const RETENTION_LIMITS: [&str; 2] = ["retention.bytes", "retention.ms"];
 
 /// Parts of the names of the keys that each site sets for itself.
-const NEVER_COPIED: [&str; 5] = [".replicas", "unclean.", "remote.", "local.", FLOOR];
+const NEVER_COPIED: [&str; 6] = [
+    ".replicas",
+    ".racks",
+    "unclean.",
+    "remote.",
+    "local.",
+    FLOOR,
+];
 
 /// The effective values of a topic's keys.
 pub type Settings = BTreeMap<String, String>;

@@ -145,6 +145,7 @@ impl From<&Record> for MetadataRecord {
             | Record::ElectUncleanly { .. }
             | Record::Finalize { .. }
             | Record::BalanceByDefault
+            | Record::HealByDefault
             | Record::Remove(_) => rearranged(record),
         }
     }
@@ -166,6 +167,7 @@ fn rearranged(record: &Record) -> MetadataRecord {
             commit_size: quorum.commit_size() as u32,
         },
         Record::BalanceByDefault => MetadataRecord::BalancedByDefault,
+        Record::HealByDefault => MetadataRecord::HealedByDefault,
         Record::Finalize { version } => MetadataRecord::VersionFinalized { version: *version },
         Record::ElectUncleanly {
             partition: (topic_id, partition),
@@ -280,6 +282,7 @@ impl MetadataRecord {
             | MetadataRecord::NodeRemoved { .. }
             | MetadataRecord::VersionFinalized { .. }
             | MetadataRecord::BalancedByDefault
+            | MetadataRecord::HealedByDefault
             | MetadataRecord::LeaderElectedUncleanly(_)
             | MetadataRecord::Reassigned { .. } => self.of_voters(),
             MetadataRecord::VotersAre(_)
@@ -359,6 +362,7 @@ impl MetadataRecord {
                 nodes: nodes.iter().copied().map(NodeId).collect(),
             }),
             MetadataRecord::BalancedByDefault => Some(Record::BalanceByDefault),
+            MetadataRecord::HealedByDefault => Some(Record::HealByDefault),
             MetadataRecord::VersionFinalized { version } => {
                 Some(Record::Finalize { version: *version })
             }

@@ -307,6 +307,7 @@ fn metadata_record(record: &MetadataRecord) -> Value {
         | MetadataRecord::LeaderElectedUncleanly(_)
         | MetadataRecord::UncleanEpoch { .. }
         | MetadataRecord::BalancedByDefault
+        | MetadataRecord::HealedByDefault
         | MetadataRecord::PlacementNoted { .. }
         | MetadataRecord::NodeAdmitted { .. }
         | MetadataRecord::Reassigned { .. }
@@ -483,6 +484,7 @@ fn version_3_record(record: &MetadataRecord) -> Value {
 fn balancing_record(record: &MetadataRecord) -> Value {
     match record {
         MetadataRecord::BalancedByDefault => json!({ "kind": "balanced_by_default" }),
+        MetadataRecord::HealedByDefault => json!({ "kind": "healed_by_default" }),
         MetadataRecord::PlacementNoted {
             topic_id,
             partition,

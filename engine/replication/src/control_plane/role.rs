@@ -29,9 +29,12 @@ impl ControlPlane {
         if cluster.nodes().next().is_none() {
             // A new cluster has no release to go back to.
             let version = version::NEWEST;
-            out.effects.extend(
-                [Record::Finalize { version }, Record::BalanceByDefault].map(Effect::Write),
-            );
+            let records = [
+                Record::Finalize { version },
+                Record::BalanceByDefault,
+                Record::HealByDefault,
+            ];
+            out.effects.extend(records.map(Effect::Write));
         }
     }
 

@@ -53,6 +53,11 @@ pub(super) struct KnownLoad {
 }
 
 impl KnownLoad {
+    /// The size that a new replica has to allow for.
+    pub fn weight_bytes(&self) -> u64 {
+        self.bytes.max(self.peak.bytes())
+    }
+
     pub fn note(&mut self, core: &Core, now: Now, Load(bytes, traffic): Load, peak_bytes: u64) {
         self.bytes = bytes;
         self.traffic = Some(self.traffic.unwrap_or(traffic) / 4 * 3 + traffic / 4);

@@ -10,6 +10,10 @@ use highwater_membership::Record;
 use highwater_meta::controller::known_partition;
 use highwater_meta::{Image, MetadataRecord};
 
+use super::repairs::Found;
+
+/// The moves of one kind that a survey queues. The next survey finds the rest.
+pub(super) const QUEUED_MAX: usize = 4096;
 /// Moves in progress.
 const MOVES_MAX: usize = 128;
 /// A planned move that copies more than `SMALL_BYTES` starts only beside fewer moves than this. A pause
@@ -17,16 +21,30 @@ const MOVES_MAX: usize = 128;
 const LARGE_MOVES_MAX: usize = 4;
 const SMALL_BYTES: u64 = 1 << 20;
 
-/// Each queue has at most one move for each partition.
+/// The queues, the most urgent first. Each has at most one move for each partition.
 #[derive(Debug, Default)]
 pub(super) struct Moves {
     pub refills: VecDeque<Move>,
+    pub rebuilds: VecDeque<Move>,
+    pub reorders: VecDeque<Move>,
+    pub corrections: VecDeque<Move>,
     pub planned: VecDeque<Move>,
     pub started: u64,
 }
 
 pub(super) fn ids(nodes: &[NodeId]) -> Vec<i32> {
     nodes.iter().map(|it| it.0).collect()
+}
+
+/// A move that copies so many `bytes`. Those that restore a replica give 0, so that many run at once.
+pub(super) fn move_to(found: Found<'_>, to: Vec<i32>, bytes: u64) -> Move {
+    Move {
+        topic: found.topic.name.to_string(),
+        partition: found.partition.1.0,
+        from: ids(&found.known.target.nodes),
+        to,
+        bytes,
+    }
 }
 
 /// The records of a reassignment by the controller.
@@ -46,21 +64,30 @@ pub(super) fn reassignment(
 
 impl Moves {
     pub fn left(&self, image: &Image) -> usize {
-        self.refills.len() + self.planned.len() + image.cluster.automatic_moves().len()
+        let repairs = self.refills.len() + self.rebuilds.len() + self.corrections.len();
+        repairs + self.reorders.len() + self.planned.len() + image.cluster.automatic_moves().len()
     }
 
     pub fn forget_queued(&mut self) {
-        self.refills.clear();
-        self.planned.clear();
+        *self = Moves {
+            started: self.started,
+            ..Moves::default()
+        };
     }
 
     /// A move is dropped if its partition was deleted, moved or pinned since it was queued.
     pub fn start(&mut self, image: &Image, records: &mut Vec<MetadataRecord>) {
-        let are_refills = !self.refills.is_empty();
-        let queue = if are_refills {
-            &mut self.refills
-        } else {
-            &mut self.planned
+        type IsWanted = fn(&Assignment) -> bool;
+        let queues: [(&mut VecDeque<Move>, IsWanted); 5] = [
+            (&mut self.refills, |it| !it.target.restores.is_empty()),
+            (&mut self.rebuilds, |_| true),
+            (&mut self.reorders, |it| !it.is_pinned),
+            (&mut self.corrections, |it| !it.is_pinned),
+            (&mut self.planned, |it| !it.is_pinned),
+        ];
+        let Some((queue, is_wanted)) = queues.into_iter().find(|(queue, _)| !queue.is_empty())
+        else {
+            return;
         };
         for running in image.cluster.automatic_moves().len()..MOVES_MAX {
             let Some(next) =
@@ -73,12 +100,7 @@ impl Moves {
             };
             let partition = topic.partition(number);
             let is_as_queued = |it: &&Assignment| {
-                let is_wanted = if are_refills {
-                    !it.target.restores.is_empty()
-                } else {
-                    !it.is_pinned
-                };
-                is_wanted && ids(&it.target.nodes) == next.from || mutant("B60")
+                is_wanted(it) && ids(&it.target.nodes) == next.from || mutant("B60")
             };
             if let Some(known) = image.cluster.partition(partition).filter(is_as_queued) {
                 let nodes = next.to.into_iter().map(NodeId).collect();

@@ -8,12 +8,13 @@ use highwater_balancer::{Disk, INTERNAL_REPLICAS, Layout, Move, NodeState};
 use highwater_base::NodeId;
 use highwater_base::mutants::mutant;
 use highwater_consensus::{Assignment, Partition};
-use highwater_membership::Record;
 use highwater_meta::image::is_internal;
 use highwater_meta::{Image, MetadataRecord};
 
+use super::leaders::Leaders;
 use super::loads::KnownLoad;
-use super::moves::{ids, reassignment};
+use super::moves::{ids, move_to, reassignment};
+use super::repairs::{Found, Repairs, Stranded};
 use crate::core::Core;
 
 const SLICE_PARTITIONS: usize = 128;
@@ -29,8 +30,15 @@ pub(super) struct Findings {
     pub overflowing: usize,
     /// Led by another replica than the preferred one, which is in sync.
     pub misled: usize,
-    /// The same, but the preferred one is on a node in `Survey::held`.
+    /// The same, but the preferred one is on a node in [`Leaders::held`].
     pub held: usize,
+    /// With a leader that the controller is to change.
+    pub due_leaders: usize,
+    /// By node: with a replica there, and one elsewhere.
+    pub replicas: BTreeMap<NodeId, usize>,
+    pub stranded: Stranded,
+    /// With at least three replicas, of which a majority is in one rack.
+    pub crowded: usize,
     /// With a replica on a node that is being replaced.
     pub lost_replicas: usize,
     /// Those of them that cannot elect a leader without that node.
@@ -49,10 +57,8 @@ pub(super) struct Survey {
     pub plans: bool,
     /// Whether replicas are taken off the nodes that are being replaced.
     pub vacates: bool,
-    /// Whether leadership goes back to the preferred replicas.
-    pub transfers: bool,
-    /// The nodes that it does not go back to yet.
-    pub held: BTreeSet<NodeId>,
+    pub leaders: Leaders,
+    pub repairs: Repairs,
     /// Whether absent nodes have been waited for long enough.
     pub gives_up: bool,
     pub next: Option<Partition>,
@@ -86,7 +92,28 @@ pub(super) fn describe(
         traffic: load.traffic.unwrap_or(0),
         is_pinned: assignment.is_pinned,
     };
+
+    let is_first = layout.topics.last().is_none_or(|(last, _)| last != topic);
+    let config = image.topic(partition.0).map(|it| &it.config);
+    if let Some(config) = config.filter(|it| is_first && !it.leader_racks.is_empty()) {
+        let racks = config.leader_racks.clone();
+        layout.leader_racks.insert(topic.to_owned(), racks);
+    }
     layout.push(topic, described);
+}
+
+/// The rack whose failure would leave no majority of these nodes, if it has several of them.
+pub(super) fn rack_of_majority<'a>(image: &'a Image, nodes: &[NodeId]) -> Option<&'a str> {
+    let rack = |node: &NodeId| image.cluster.node(*node)?.registration.rack.as_deref();
+    // Such a rack has at least one of the first half.
+    let mut candidates = nodes.iter().take(nodes.len() / 2 + 1).filter_map(rack);
+    candidates.find(|candidate| {
+        let inside = nodes
+            .iter()
+            .filter(|it| rack(it) == Some(candidate))
+            .count();
+        inside > 1 && 2 * inside >= nodes.len()
+    })
 }
 
 fn name_of(image: &Image, partition: Partition) -> &str {
@@ -104,18 +131,15 @@ impl Survey {
         let (image, first) = (&core.image, self.next.unwrap_or_default());
         let mut partitions = image.cluster.partitions_from(first);
         for (partition, assignment) in partitions.by_ref().take(SLICE_PARTITIONS) {
-            self.findings.moving += usize::from(!assignment.former.is_empty());
-            if assignment
-                .replicas()
-                .any(|it| self.is(it, NodeState::Replacing))
-            {
-                self.vacate(image, partition, assignment, records);
-            } else if !assignment.target.restores.is_empty() {
-                self.refill(image, partition, assignment);
-            } else if assignment.is_automatic {
-                self.cancel_if_stuck(partition, assignment, records);
-            } else {
-                self.restore_leader(core, partition, assignment, records);
+            if let Some(topic) = image.topic(partition.0) {
+                let found = Found {
+                    partition,
+                    topic,
+                    known: assignment,
+                    bytes: loads.get(&partition).map_or(0, KnownLoad::weight_bytes),
+                };
+                self.count(image, assignment);
+                self.handle(core, found, records);
             }
             if self.plans {
                 describe(image, partition, assignment, loads, &mut self.layout);
@@ -129,6 +153,44 @@ impl Survey {
         let deleted = loads.extract_if(slice, |it, _| image.topic(it.0).is_none());
         deleted.take(8 * SLICE_PARTITIONS).for_each(drop);
         self.next.map_or(Poll::Ready(()), |_| Poll::Pending)
+    }
+
+    fn count(&mut self, image: &Image, known: &Assignment) {
+        let (nodes, findings) = (&known.target.nodes, &mut self.findings);
+        findings.moving += usize::from(!known.former.is_empty());
+        for node in nodes.iter().filter(|_| nodes.len() > 1) {
+            *findings.replicas.entry(*node).or_default() += 1;
+        }
+        findings.crowded +=
+            usize::from(nodes.len() >= 3 && rack_of_majority(image, nodes).is_some());
+    }
+
+    fn handle(&mut self, core: &Core, found: Found<'_>, records: &mut Vec<MetadataRecord>) {
+        let Found {
+            partition, known, ..
+        } = found;
+        let is_replaced = known.replicas().any(|it| self.is(it, NodeState::Replacing));
+        if is_replaced {
+            self.vacate(&core.image, partition, known, records);
+        }
+
+        // One partition can block a replacement for good, and the others should not wait for that.
+        let is_vacated = is_replaced && self.vacates;
+        let is_rebuilt = !is_vacated && self.repairs.rebuild(core, found);
+        if is_replaced || is_rebuilt {
+            return;
+        }
+
+        if !known.target.restores.is_empty() {
+            self.refill(found);
+        } else if known.is_automatic {
+            self.cancel_if_stuck(partition, known, records);
+        } else {
+            self.leaders.check(core, &self.layout, found, records);
+            if known.former.is_empty() {
+                self.repairs.consider(core, found);
+            }
+        }
     }
 
     fn is(&self, node: NodeId, state: NodeState) -> bool {
@@ -168,8 +230,8 @@ impl Survey {
     }
 
     /// Gives a lost replica to the node that has replaced its own, or after a while to any other.
-    fn refill(&mut self, image: &Image, partition: Partition, known: &Assignment) {
-        let (target, mut nodes) = (&known.target, known.target.nodes.clone());
+    fn refill(&mut self, found: Found<'_>) {
+        let (target, mut nodes) = (&found.known.target, found.known.target.nodes.clone());
         self.findings.short += 1;
         for (at, lost) in target
             .restores
@@ -183,51 +245,24 @@ impl Survey {
                 .extend(state.is_none().then_some(lost));
             let successor = match state {
                 Some(NodeState::Active | NodeState::Maintenance) => Some(*lost),
-                _ => self.substitute(&nodes).filter(|_| self.gives_up),
+                _ if self.gives_up => {
+                    let racks = &found.topic.config.leader_racks;
+                    let substitutes = &self.repairs.substitutes;
+                    let best = substitutes.best(&ids(&nodes), None, found.bytes, racks);
+                    best.map(|it| NodeId(it.node))
+                }
+                _ => None,
             };
             if let Some(node) =
                 successor.filter(|it| nodes.len() < target.factor() && !nodes.contains(it))
             {
                 nodes.insert(at.min(nodes.len()), node);
+                self.repairs.substitutes.add(node.0, found.bytes);
             }
         }
         if nodes != target.nodes {
-            let topic = name_of(image, partition).to_owned();
-            self.refills.push_back(Move {
-                topic,
-                partition: partition.1.0,
-                from: ids(&target.nodes),
-                to: ids(&nodes),
-                bytes: 0,
-            });
+            self.refills.push_back(move_to(found, ids(&nodes), 0));
         }
-    }
-
-    /// An active node with free space, in a rack that has few of these replicas. Equal ones take turns.
-    fn substitute(&self, replicas: &[NodeId]) -> Option<NodeId> {
-        let holders = self
-            .layout
-            .nodes
-            .iter()
-            .filter(|it| replicas.contains(&NodeId(it.id)));
-        let free = Vec::from_iter(
-            self.layout
-                .active_nodes()
-                .filter(|it| !replicas.contains(&NodeId(it.id))),
-        );
-        let in_turn = free
-            .iter()
-            .cycle()
-            .skip(self.refills.len().checked_rem(free.len())?)
-            .take(free.len());
-        let best = in_turn.min_by_key(|it| {
-            let rack_mates = holders
-                .clone()
-                .filter(|holder| it.rack.is_some() && holder.rack == it.rack)
-                .count();
-            (it.spare_bytes() == 0, rack_mates)
-        });
-        best.map(|it| NodeId(it.id))
     }
 
     /// A move to a node that stays down or unhealthy would never end. A move to a full disk would also harm
@@ -253,38 +288,6 @@ impl Survey {
         {
             self.findings.overflowing += usize::from(overflows);
             records.extend(reassignment(partition, known, known.former.clone(), &[]));
-        }
-    }
-
-    fn restore_leader(
-        &mut self,
-        core: &Core,
-        partition: Partition,
-        known: &Assignment,
-        records: &mut Vec<MetadataRecord>,
-    ) {
-        let Some(preferred) = known.target.nodes.first().copied() else {
-            return;
-        };
-        if !known.is_pinned
-            && known.leader.is_some_and(|it| it.node != preferred)
-            && known.quorum.voters().first() == Some(&preferred)
-            && self.is(preferred, NodeState::Active)
-            && core
-                .cluster
-                .as_ref()
-                .is_some_and(|it| it.is_in_sync(preferred, partition, known))
-        {
-            if self.held.contains(&preferred) {
-                self.findings.held += 1;
-                return;
-            }
-            self.findings.misled += 1;
-            let transfer = Record::TransferLeadership {
-                partition,
-                epoch: known.epoch,
-            };
-            records.extend(self.transfers.then(|| (&transfer).into()));
         }
     }
 }

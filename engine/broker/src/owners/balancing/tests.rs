@@ -105,3 +105,92 @@ fn a_move_to_a_full_disk_is_cancelled_at_once() {
         );
     }
 }
+
+/// A survey of a partition on the nodes 1, 2 and 3, in which node 3 is lost and further nodes are up.
+fn survey_without_node_3(test: &TestShard, further: &[(i32, &str, u64)]) -> Survey {
+    let core = &test.shard.core;
+    let mut balancing = Balancing {
+        is_on: true,
+        ..Balancing::default()
+    };
+    let mut layout = balancing.layout(core, test.now);
+    layout.nodes[2].rack = Some("c".to_owned());
+    layout
+        .nodes
+        .extend(further.iter().map(|(id, rack, percent)| Node {
+            id: *id,
+            rack: Some(rack.to_string()),
+            cores: 1,
+            state: NodeState::Active,
+            disk: free(*percent).disk,
+        }));
+
+    let mut repairs = balancing.begin_repairs(core, test.now, &layout, false);
+    repairs.lost.insert(NodeId(3));
+    let mut survey = Survey {
+        layout,
+        repairs,
+        ..Survey::default()
+    };
+    let mut records = Vec::new();
+    assert!(
+        survey
+            .step(core, &mut balancing.loads, &mut records)
+            .is_ready()
+    );
+    assert_eq!(records, []);
+    survey
+}
+
+fn rebuilt(survey: &Survey) -> Vec<&[i32]> {
+    survey
+        .repairs
+        .rebuilds
+        .iter()
+        .map(|it| &it.to[..])
+        .collect()
+}
+
+#[test]
+fn a_lost_replica_goes_to_a_node_with_space_in_another_rack() {
+    let test = member();
+    let survey = survey_without_node_3(&test, &[(4, "a", 90), (5, "c", 15), (6, "c", 50)]);
+    assert_eq!(rebuilt(&survey), [[1, 2, 6]]);
+
+    let survey = survey_without_node_3(&test, &[(4, "a", 90), (5, "c", 15)]);
+    assert_eq!(
+        rebuilt(&survey),
+        [[1, 2, 4]],
+        "a third copy is worth more than a third rack"
+    );
+}
+
+#[test]
+fn a_pinned_partition_gives_up_no_rack() {
+    let mut test = member();
+    let pin = MetadataRecord::placement_note(PARTITION, [true, false], &[]);
+    test.shard.core.image.apply(&pin);
+
+    assert!(rebuilt(&survey_without_node_3(&test, &[(4, "a", 90)])).is_empty());
+    let survey = survey_without_node_3(&test, &[(4, "a", 90), (5, "c", 90)]);
+    assert_eq!(rebuilt(&survey), [[1, 2, 5]]);
+}
+
+#[test]
+fn a_lost_replica_stays_if_no_node_has_space() {
+    let survey = survey_without_node_3(&member(), &[(5, "c", 15)]);
+    assert!(rebuilt(&survey).is_empty());
+    assert_eq!(survey.repairs.stranded.without_space, 1);
+}
+
+#[test]
+fn a_partition_without_a_leader_is_not_healed() {
+    let mut test = TestShard::new(StoreConfig::default());
+    test.join_cluster(&[3]);
+    let now = test.now;
+    test.shard.core.cluster_view().lose(now, NodeId(3));
+
+    let survey = survey_without_node_3(&test, &[(4, "c", 90)]);
+    assert!(rebuilt(&survey).is_empty());
+    assert_eq!(survey.repairs.stranded.without_leader, 1);
+}

@@ -149,6 +149,9 @@ impl NodeMetadata {
             return self.respond(cx, origin, outcome);
         }
         self.controller.know_unfit_nodes(admin::unhealthy_nodes(cx));
+        let filling = self.balancing.as_ref().map(|it| it.nodes_without_space());
+        self.controller
+            .know_filling_nodes(filling.unwrap_or_default());
         if let Change::Unregister { broker } = change
             && !cx.core.image.cluster.has_replicas(NodeId(broker))
         {

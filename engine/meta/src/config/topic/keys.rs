@@ -88,6 +88,10 @@ keys! {
         sets |it, bytes| it.index_interval_bytes = bytes.clamp(512, 1 << 20) as usize,
         "Bytes of log between two entries of the offset index. Less than 512 counts as 512, more \
          than 1048576 as 1048576.";
+    LEADER_RACKS: List "leader.racks" = "", Rule::Racks, broker "leader.racks",
+        sets |it, list| it.leader_racks = list.split_terminator(',').map(str::to_owned).collect(),
+        "The racks that should lead the partitions, the best first. Other racks lead only while none of \
+         these has a replica in sync. An empty list spreads the leaders over all racks.";
     LOCAL_RETENTION_BYTES: Long "local.retention.bytes" = "-2", Rule::Range(-2, LONG_MAX),
         broker "log.local.retention.bytes",
         "With remote.storage.enable: bytes that a replica keeps of what is uploaded. -2 is \
