@@ -510,3 +510,19 @@ tests:
             exp_annotations:
               summary: The mirror east is more than a minute behind
               description: "A failover would lose the records of that time."
+  - name: a condition without an alert of its own lasts
+    interval: 1m
+    input_series:
+      - series: highwater_health_condition{instance="a", condition="healing-held-back", severity="warning"}
+        values: 0x5 1x30
+      - series: highwater_health_condition{instance="a", condition="disk-full", severity="critical"}
+        values: 1x35
+    alert_rule_test:
+      - {eval_time: 8m, alertname: HighwaterCondition, exp_alerts: []}
+      - eval_time: 30m
+        alertname: HighwaterCondition
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, condition: healing-held-back}
+            exp_annotations:
+              summary: a reports healing-held-back
+              description: highwater cluster status has the cause and the remedy.

@@ -346,6 +346,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} partitions whose marks were lost"
           description: "Whether records at their ends are missing is not known: marks/ was deleted, corrupted or replaced by an old copy."
+      - alert: HighwaterCondition
+        # The warnings and critical conditions that have no alert of their own.
+        expr: >
+          highwater_health_condition{condition=~"voters-in-one-rack|voter-never-joined|node-rejected"} > 0
+          or highwater_health_condition{condition=~"healing-held-back|healing-without-leader|healing-without-space"} > 0
+          or highwater_health_condition{condition=~"replacement-unfinished|internal-topics-under-replicated"} > 0
+          or highwater_health_condition{condition=~"dead-letters-waiting|transactions-corrupt|no-memory-for-appends"} > 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.condition }}"
+          description: "highwater cluster status has the cause and the remedy."
       - alert: HighwaterUnknownTopics
         expr: highwater_quarantine_topics{reason="unknown"} > 0
         labels: {severity: critical}

@@ -14,6 +14,7 @@ mod audit;
 mod cache;
 mod caller;
 mod decoder;
+mod examiner;
 mod failure;
 mod guard;
 mod history;
@@ -68,6 +69,7 @@ struct Console {
     history: RefCell<history::History>,
     layout: Rc<Cache<layout::Layout>>,
     health: Rc<Cache<api::cluster::Health>>,
+    examiner: examiner::Examiner,
     scans: Semaphore,
     decoder: decoder::Decoder,
     lags: RefCell<lag_history::LagHistory>,
@@ -104,6 +106,8 @@ impl Console {
             .flatten()
             .for_each(|core| drop(spawn_local(relay::listen(Rc::clone(&self), core))));
         spawn_local(lag_history::keep(Rc::clone(&self)));
+        spawn_local(examiner::serve_requests(Rc::clone(&self)));
+        spawn_local(examiner::keep_history(Rc::clone(&self)));
         loop {
             // A silent core leaves a gap in the history.
             let _ = history::take_next_sample(&self).await;
@@ -157,6 +161,7 @@ pub fn start(
             decoder: decoder::Decoder::new(decoder),
             lags: Default::default(),
             health: Cache::new(),
+            examiner: Default::default(),
             scans: Semaphore::new(SCANS_MAX),
             downloading: Default::default(),
             idle_clients: Default::default(),

@@ -221,9 +221,16 @@ pub(crate) async fn listen(console: Rc<Console>, core: u16) {
     while let Ok(cores) = console.node.cores() {
         let (question, answer) = OpenQuestion::new(Question::Inspect(Inspect::Inbox));
         cores.send(core, question);
-        let Ok(Answer::Found(Found::Inbox(node, message))) = answer.await else {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-            continue;
+        let (node, message) = match answer.await {
+            Ok(Answer::Found(Found::Inbox(node, message))) => (node, message),
+            Ok(Answer::Found(Found::HealthWanted(since_ns))) => {
+                console.examiner.request(since_ns);
+                continue;
+            }
+            _ => {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
         };
         let Some(([flags, number @ ..], part)) = message.split_first_chunk::<HEADER_BYTES>() else {
             continue;

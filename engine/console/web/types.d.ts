@@ -44,6 +44,7 @@ type Election = {
   partitions: number;
   longest_us: number;
 };
+type Condition = { name: string; severity: "critical" | "warning" | "notice"; cause: string };
 type Cluster = {
   controller: number | null;
   standalone: boolean;
@@ -51,6 +52,7 @@ type Cluster = {
   topics: number;
   partitions: number;
   findings: string[];
+  conditions: (Condition & { text: string })[];
   under_replicated: number;
   elections: Election[];
   warnings: string[];
@@ -62,7 +64,7 @@ type Move = {
   from: number[];
   to: number[];
   bytes: number | null;
-  copied_bytes: number;
+  copied_bytes: number | null;
 };
 
 type Share = { log_bytes: number; bytes_in: number; bytes_out: number };
@@ -71,6 +73,7 @@ type Topic = {
   partitions: number;
   replication_factor: number;
   leaderless: number;
+  conditions?: Condition[];
   under_replicated: number;
   nodes: { node: number; leaders: number; replicas: number; share: Share | null }[];
 };

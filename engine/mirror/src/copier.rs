@@ -97,10 +97,10 @@ pub async fn run<H: Host>(host: H) {
                 .mirrors
                 .iter()
                 .map(|it| {
-                    (
-                        it,
-                        Summary::of_mirror(&known, &it.name, local.now().wall_ms),
-                    )
+                    let mut summary = Summary::of_mirror(&known, &it.name, local.now().wall_ms);
+                    let session = sessions.get(&it.name);
+                    summary.misses_topics = session.is_some_and(|(it, _)| it.misses_topics());
+                    (it, summary)
                 })
                 .collect(),
         );

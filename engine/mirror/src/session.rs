@@ -115,6 +115,14 @@ impl<H: Host> Session<H> {
             });
     }
 
+    /// Whether the source is out of reach, or some of its topics are not followed.
+    pub fn misses_topics(&self) -> bool {
+        let notes = self.notes.borrow();
+        [Duty::Source, Duty::Topics, Duty::Settings]
+            .iter()
+            .any(|duty| notes.get(duty).is_some_and(|it| !it.is_empty()))
+    }
+
     /// Takes the controller's description, and reports to it. This never waits for the source.
     pub async fn update(&self, found: &Description) -> Result<(), ClientError> {
         let (name, at_ms) = (&self.mirror.name, self.local.now().wall_ms);

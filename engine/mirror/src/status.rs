@@ -134,10 +134,13 @@ pub fn state_name(state: State) -> &'static str {
 }
 
 /// Of the partitions that are not released.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Summary {
     pub partitions: i64,
     pub failing: i64,
+    pub failing_topics: Vec<String>,
+    /// This node cannot reach the source, or cannot follow some of its topics. Only the copier sets it.
+    pub misses_topics: bool,
     pub lag_records: i64,
     pub lag_ms: i64,
 }
@@ -145,18 +148,23 @@ pub struct Summary {
 impl Summary {
     #[must_use]
     pub fn of_mirror(all: &Description, mirror: &str, now_ms: i64) -> Summary {
-        rows(all, mirror, now_ms)
-            .filter(|it| it.state != "released")
-            .fold(Summary::default(), |sum, it| Summary {
-                partitions: sum.partitions + 1,
-                failing: sum.failing + i64::from(it.problem.is_some()),
-                lag_records: sum.lag_records.saturating_add(it.lag_records.unwrap_or(0)),
-                lag_ms: sum.lag_ms.max(it.lag_ms.unwrap_or(0)),
-            })
+        let mut sum = Summary::default();
+        for row in rows(all, mirror, now_ms).filter(|it| it.state != "released") {
+            sum.partitions += 1;
+            sum.lag_records = sum.lag_records.saturating_add(row.lag_records.unwrap_or(0));
+            sum.lag_ms = sum.lag_ms.max(row.lag_ms.unwrap_or(0));
+            if row.problem.is_some() {
+                sum.failing += 1;
+                if sum.failing_topics.last().is_none_or(|it| it != row.topic) {
+                    sum.failing_topics.push(row.topic.to_owned());
+                }
+            }
+        }
+        sum
     }
 
     #[must_use]
-    pub fn document(self, it: &Definition) -> Value {
+    pub fn document(&self, it: &Definition) -> Value {
         json!({
             "name": it.name, "source": it.source, "state": state_name(it.state), "topics": it.topics,
             "excluded": it.excluded, "groups": it.groups, "credentials": it.credentials, "acls": it.acls,

@@ -117,26 +117,19 @@ impl Host for ThisNode {
 
     fn publish(&self, summaries: Vec<(&Definition, Summary)>) {
         if let Ok(mut all) = self.node.facts.mirrors.lock() {
-            *all = summaries
+            let figures = summaries
                 .into_iter()
-                .map(
-                    |(
-                        it,
-                        Summary {
-                            partitions,
-                            failing,
-                            lag_records,
-                            lag_ms,
-                        },
-                    )| MirrorFigures {
-                        name: it.name.clone(),
-                        partitions,
-                        failing,
-                        lag_records,
-                        lag_ms,
-                    },
-                )
-                .collect();
+                .map(|(mirror, summary)| MirrorFigures {
+                    name: mirror.name.clone(),
+                    partitions: summary.partitions,
+                    failing: summary.failing,
+                    failing_topics: summary.failing_topics,
+                    misses_topics: summary.misses_topics,
+                    is_paused: mirror.state == highwater_meta::mirror::State::Paused,
+                    lag_records: summary.lag_records,
+                    lag_ms: summary.lag_ms,
+                });
+            *all = figures.collect();
         }
     }
 }

@@ -69,7 +69,7 @@ pub fn serve(
         cores: cpus.cores,
         volume: highwater_reactor::watch_volume(&config.data_dir).map_err(BootError::of)?,
     };
-    let (node, endpoint) = start_endpoint(&mut identity, security.ops)?;
+    let (node, endpoint) = start_endpoint(&mut identity, security.ops, superblock.runs())?;
     let metrics = endpoint.as_ref().map(Endpoint::address);
     let ready_line = ready_line(&config, cpus.cores, listen, metrics);
     let membership = places.map(|(address, founders)| Membership {
@@ -256,6 +256,7 @@ pub(crate) fn reject_direct_ports(config: &NodeConfig) -> Result<(), BootError> 
 fn start_endpoint(
     identity: &mut NodeIdentity,
     security: OpsSecurity,
+    runs: highwater_store::superblock::Runs,
 ) -> Result<(Arc<Node>, Option<Endpoint>), BootError> {
     let config = &identity.config;
 
@@ -267,6 +268,7 @@ fn start_endpoint(
         cluster_id: identity.cluster_id.to_string(),
         version: crate::VERSION.to_owned(),
         started_ms: highwater_reactor::now().wall_ms,
+        follows_unclean_stop: runs.served > 0 && !runs.stopped_cleanly,
         advertised: format!("{host}:{port}"),
         config: serde_json::to_value(&**config).map_err(BootError::of)?,
         metrics_topics_max: config.metrics_topics_max,

@@ -122,6 +122,8 @@ pub struct OpsSecurity {
 pub struct Expiry<'a> {
     pub listener: &'a str,
     pub chain_s: i64,
+    /// What its own certificate had left when it was issued.
+    pub lifetime_s: i64,
     pub authorities_s: Option<i64>,
     pub revocations_s: Option<i64>,
 }
@@ -143,6 +145,7 @@ impl OpsSecurity {
                 Expiry {
                     listener: name,
                     chain_s: keys.expires_s - now_s,
+                    lifetime_s: keys.lifetime_s,
                     authorities_s: keys.authorities_expire_s.map(|it| it - now_s),
                     revocations_s: keys
                         .revocations()

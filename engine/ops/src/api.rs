@@ -110,8 +110,9 @@ async fn metrics(Extension(view): Extension<View>) -> Answered {
     let topics = collect::topics(way, "", wanted, Beyond::AddUp).await?;
     let groups = group_walk::all(way, GROUPS_MAX, LAGS_MAX).await?;
     let damage = collect::damage(way, 0).await?;
-    let body = metrics::expose(&Snapshot {
+    let snapshot = Snapshot {
         node: &view.node.facts,
+        uptime_ms: view.node.uptime_ms(),
         is_ready: readiness(&cores).is_ok(),
         certificates: &view.node.facts.security.expiries(),
         process: (view.node.process)(),
@@ -120,7 +121,8 @@ async fn metrics(Extension(view): Extension<View>) -> Answered {
         groups: &groups,
         damage: &damage,
         quarantine: &(view.node.quarantine)(),
-    });
+    };
+    let body = metrics::expose(&snapshot, &view.node.history());
     Ok(([(header::CONTENT_TYPE, text::CONTENT_TYPE)], body).into_response())
 }
 

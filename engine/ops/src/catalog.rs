@@ -42,6 +42,9 @@ metrics! {
     Gauge "highwater_info" info() "Always 1; version, node id and cluster id are labels."
     /// 1 when the node serves clients. During startup and shutdown `/metrics` returns 503.
     Gauge "highwater_ready" node(|it| it.is_ready) "1 when the node serves."
+    /// 1 for each [`condition`](health.md#conditions) that holds on this node, with its `severity`.
+    Gauge "highwater_health_condition" conditions()
+        "1 for each condition that holds on this node, and 0 for the others."
     /// 1 for the [`driver`](install.md#io-driver) in use, `io_uring` or `epoll`.
     Gauge "highwater_io_driver_info" drivers()
         "1 for the driver that the cores run on, io_uring or epoll, and 0 for the other."

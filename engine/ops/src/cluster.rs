@@ -147,20 +147,24 @@ mod tests {
             replicas,
             ..DamageFigures::default()
         };
-        crate::metrics::expose(&crate::metrics::Snapshot {
-            node: &crate::node::NodeFacts {
-                node_id: 1,
-                ..Default::default()
+        crate::metrics::expose(
+            &crate::metrics::Snapshot {
+                node: &crate::node::NodeFacts {
+                    node_id: 1,
+                    ..Default::default()
+                },
+                uptime_ms: 0,
+                is_ready: true,
+                certificates: &[],
+                process: Default::default(),
+                cores,
+                topics: &Default::default(),
+                groups: &Default::default(),
+                damage: &[damage, DamageFigures::default()],
+                quarantine: &[],
             },
-            is_ready: true,
-            certificates: &[],
-            process: Default::default(),
-            cores,
-            topics: &Default::default(),
-            groups: &Default::default(),
-            damage: &[damage, DamageFigures::default()],
-            quarantine: &[],
-        })
+            &Default::default(),
+        )
     }
 
     fn assert_lines(text: &str, lines: &[&str]) {

@@ -155,7 +155,7 @@ pub async fn topics(
 }
 
 impl Topics {
-    fn add(&mut self, shares: Vec<TopicFigures>, wanted: usize) {
+    pub(crate) fn add(&mut self, shares: Vec<TopicFigures>, wanted: usize) {
         for share in shares {
             match self.topics.get_mut(&share.name) {
                 Some(topic) => topic.add(&share),

@@ -4,6 +4,7 @@
 //! pages, and between two pages the core does its work.
 
 pub mod compaction;
+mod damage;
 mod distribution;
 mod groups;
 pub mod slow;
@@ -16,6 +17,7 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 
 use self::compaction::{CleanerFigures, CompactionFigures, TopicCompaction};
+pub use self::damage::{DamageFigures, DamagedPartition, ReplicaFigures};
 pub use self::distribution::{Distribution, LADDER_NS};
 pub use self::groups::{
     CommittedOffset, GroupFigures, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures,
@@ -295,6 +297,14 @@ pub struct CoreFigures {
     pub disk_bytes: u64,
     /// What the node may still use of it.
     pub disk_usable_bytes: u64,
+    /// So little of it is free that replicas should leave.
+    #[serde(skip)]
+    pub is_disk_filling: bool,
+    /// An estimate of the node's memory for topics and partitions.
+    pub metadata_bytes: u64,
+    /// The groups and topics of some queues whose dead letters cannot be written.
+    #[serde(skip)]
+    pub stalled_letters: Vec<(String, String)>,
     pub records_in: u64,
     pub bytes_in: u64,
     pub records_out: u64,
@@ -343,6 +353,27 @@ pub struct ClusterFigures {
     pub suspected: u64,
     pub stalled_cores: u64,
     pub metadata_lag_records: u64,
+    /// Only on the active controller.
+    #[serde(skip)]
+    pub controller: Option<ControllerFigures>,
+}
+
+/// What only the active controller knows of the cluster's health. The counts are of partitions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ControllerFigures {
+    pub voters_never_joined: Vec<i32>,
+    /// With three racks or more: one that the voters would not survive.
+    pub rack_of_majority: Option<String>,
+    /// Likewise, with a majority of their replicas in one rack.
+    pub crowded_partitions: usize,
+    /// Of internal topics, with fewer replicas than the nodes allow.
+    pub weak_internal_partitions: usize,
+    /// Why nodes were rejected in the last seconds.
+    pub rejections: Vec<String>,
+    pub is_healing_held_back: bool,
+    /// With a replica on a lost node that cannot be rebuilt.
+    pub unhealable_without_leader: usize,
+    pub unhealable_without_space: usize,
 }
 
 /// What the scrubber of one core has done since the process began, and where it is.
@@ -405,6 +436,12 @@ pub struct TopicFigures {
     /// Only of a compacted topic.
     pub compaction: Option<TopicCompaction>,
     pub transactions: TopicTransactions,
+    /// Led partitions whose last request to the bucket has failed.
+    #[serde(skip)]
+    pub tier_failing: u64,
+    /// Led partitions that use the bucket.
+    #[serde(skip)]
+    pub tiered: u64,
 }
 
 impl TopicFigures {
@@ -417,6 +454,8 @@ impl TopicFigures {
         self.bytes_in += other.bytes_in;
         self.records_out += other.records_out;
         self.bytes_out += other.bytes_out;
+        self.tier_failing += other.tier_failing;
+        self.tiered += other.tiered;
         self.transactions.add(&other.transactions);
         if let Some(compaction) = &other.compaction {
             self.compaction.get_or_insert_default().add(compaction);
@@ -445,90 +484,6 @@ pub struct PartitionFigures {
     pub compaction: Option<CompactionFigures>,
     /// Only on the leader of a tiered partition.
     pub tier: Option<tier::PartitionTier>,
-}
-
-/// A partition with something wrong.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct DamagedPartition {
-    pub topic: String,
-    pub partition: u32,
-    pub core: u16,
-    /// Ranges of offsets that are lost or damaged, the second offset not included.
-    pub holes: Vec<(i64, i64)>,
-    /// Why it cannot be served at all.
-    pub offline: Option<String>,
-}
-
-/// Partitions by what they have of their replicas, as metadata show it to clients.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ReplicaFigures {
-    /// Led by this core; the next two are among them.
-    pub led: u64,
-    /// Not all of their replicas are in sync.
-    pub under_replicated: u64,
-    /// Fewer replicas are in sync than have to have a record before it is acknowledged.
-    pub under_min_isr: u64,
-    /// Led by nobody, wherever their replicas are. Core 0 counts them.
-    pub without_leader: u64,
-}
-
-impl ReplicaFigures {
-    /// Adds the figures of another core, or of another page.
-    pub fn add(&mut self, other: &ReplicaFigures) {
-        self.led += other.led;
-        self.under_replicated += other.under_replicated;
-        self.under_min_isr += other.under_min_isr;
-        self.without_leader += other.without_leader;
-    }
-}
-
-/// What is wrong with partitions.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct DamageFigures {
-    pub offline: u64,
-    pub with_holes: u64,
-    pub hole_offsets: u64,
-    /// Partitions whose marks are lost: how far they were durable is not known.
-    pub unvouched: u64,
-    /// Partitions that take no records because the disk is full: no damage, and it passes.
-    #[serde(skip)]
-    pub disk_full: u64,
-    /// Since when the first of them does.
-    #[serde(skip)]
-    pub disk_full_since_ms: Option<i64>,
-    /// What they lack while nodes are gone: no damage either.
-    #[serde(skip)]
-    pub replicas: ReplicaFigures,
-    /// A bounded number of those that are offline or have holes.
-    pub partitions: Vec<DamagedPartition>,
-}
-
-impl DamageFigures {
-    /// Whether anything is wrong.
-    #[must_use]
-    pub fn any(&self) -> bool {
-        self.offline + self.with_holes + self.unvouched > 0
-    }
-
-    /// Adds partitions that have no room.
-    pub fn add_full(&mut self, partitions: u64, since_ms: Option<i64>) {
-        self.disk_full += partitions;
-        let both = self.disk_full_since_ms.into_iter().chain(since_ms);
-        self.disk_full_since_ms = both.min();
-    }
-
-    /// Adds the figures of another core, or of another page.
-    pub fn add(&mut self, other: DamageFigures, listed_max: usize) {
-        self.offline += other.offline;
-        self.with_holes += other.with_holes;
-        self.hole_offsets += other.hole_offsets;
-        self.unvouched += other.unvouched;
-        self.add_full(other.disk_full, other.disk_full_since_ms);
-        self.replicas.add(&other.replicas);
-        let room = listed_max.saturating_sub(self.partitions.len());
-        self.partitions
-            .extend(other.partitions.into_iter().take(room));
-    }
 }
 
 /// What lies in quarantine for one reason.

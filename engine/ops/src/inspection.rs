@@ -1,5 +1,8 @@
 //! The web console's questions to a core, and their answers. Each takes a bounded time.
 
+use std::sync::Arc;
+
+use highwater_health::Condition;
 use serde::Serialize;
 
 use crate::figures::{GroupPlace, TopicFigures};
@@ -27,8 +30,10 @@ pub enum Inspect {
     GroupNames(Option<GroupPlace>, Option<String>),
     /// Sends a message to the console of a node.
     Relay(i32, Vec<u8>),
-    /// The core answers when another node has sent a message.
+    /// The core answers when another node has sent a message, or a client wants the node's conditions.
     Inbox,
+    /// The conditions, as evaluated after this time of the cores' clock.
+    HealthReport(u64, Arc<[Condition]>),
 }
 
 /// The answer to the question of the same name.
@@ -44,6 +49,9 @@ pub enum Found {
     /// False without a link to the node.
     Relay(bool),
     Inbox(i32, Vec<u8>),
+    /// In place of a message: a client wants a report from this time on.
+    HealthWanted(u64),
+    HealthReport,
 }
 
 /// The cluster as this node sees it.

@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod collect;
 pub mod figures;
 pub mod group_walk;
+pub mod health;
 pub mod inspection;
 pub mod login_health;
 pub mod metrics;

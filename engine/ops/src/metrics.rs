@@ -14,7 +14,8 @@ use crate::figures::{
     TopicFigures,
 };
 use crate::group_walk::Groups;
-use crate::node::NodeFacts;
+use crate::health::{self, History};
+use crate::node::{MemoryPool, NodeFacts};
 use crate::text::{Exposition, Labels};
 
 /// Client software exported by name; connections of others are added up.
@@ -36,6 +37,7 @@ const GROUP_STATES: [&str; 4] = [
 #[derive(Debug)]
 pub struct Snapshot<'a> {
     pub node: &'a NodeFacts,
+    pub uptime_ms: u64,
     pub is_ready: bool,
     /// By listener: seconds until its certificate expires.
     pub certificates: &'a [crate::access::Expiry<'a>],
@@ -67,6 +69,15 @@ impl Snapshot<'_> {
         })
     }
 
+    /// The pools of the configuration, and the metadata at its present size.
+    pub(crate) fn budget(&self) -> impl Iterator<Item = MemoryPool> {
+        let metadata = MemoryPool {
+            pool: "metadata",
+            bytes_max: self.cores.first().map_or(0, |core| core.metadata_bytes),
+        };
+        self.node.memory_budget.iter().cloned().chain([metadata])
+    }
+
     pub(crate) fn aggregated_topics(&self) -> u64 {
         let all = self.cores.first().map_or(0, |core| core.topics_of_node);
         all.saturating_sub(self.topics.topics.len() as u64)
@@ -81,7 +92,7 @@ impl Snapshot<'_> {
     }
 
     /// The named topics, and then the sum of all others under the empty name.
-    fn topics(&self) -> impl Iterator<Item = (&str, &TopicFigures)> {
+    pub(crate) fn topics(&self) -> impl Iterator<Item = (&str, &TopicFigures)> {
         let named = self.topics.topics.iter().map(|(name, it)| (&name[..], it));
         named.chain([("", &self.topics.rest)])
     }
@@ -95,9 +106,13 @@ impl Snapshot<'_> {
 
 /// The exposition.
 #[must_use]
-pub fn expose(snapshot: &Snapshot<'_>) -> String {
+pub fn expose(snapshot: &Snapshot<'_>, history: &History) -> String {
     let text = Exposition::default();
-    let mut samples = Samples { of: snapshot, text };
+    let mut samples = Samples {
+        of: snapshot,
+        history,
+        text,
+    };
     for metric in catalog::ALL {
         samples.text.family(*metric);
         (metric.write)(&mut samples);
@@ -120,6 +135,7 @@ numbers!(bool as u8, u16, u64, usize, i64, f64);
 /// Writes the samples of one metric. Each method stands for one set of labels.
 pub(crate) struct Samples<'a> {
     of: &'a Snapshot<'a>,
+    history: &'a History,
     text: Exposition,
 }
 
@@ -240,13 +256,21 @@ impl Samples<'_> {
         self.put(&labels, true);
     }
 
+    pub fn conditions(&mut self) {
+        let holding = health::conditions(self.of, self.history);
+        for rule in health::rules() {
+            let labels = [("condition", rule.name), ("severity", rule.severity.name())];
+            self.put(&labels, holding.iter().any(|it| it.name == rule.name));
+        }
+    }
+
     pub fn drivers(&mut self) {
         self.put(&[("driver", "io_uring")], self.of.process.uses_io_uring);
         self.put(&[("driver", "epoll")], self.of.process.uses_epoll);
     }
 
     pub fn budget(&mut self) {
-        for it in &self.of.node.memory_budget {
+        for it in self.of.budget() {
             self.put(&[("pool", it.pool)], it.bytes_max);
         }
     }

@@ -1,7 +1,8 @@
 //! What the endpoint knows of its node besides the cores, and where the node stands.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
 
 use serde::Serialize;
 use serde_json::Value;
@@ -10,6 +11,7 @@ use crate::access::{OpsSecurity, Remembered};
 use crate::cluster;
 use crate::collect::Cores;
 use crate::figures::{CoreFigures, ProcessFigures, QuarantineFigures};
+use crate::health::History;
 
 /// What does not change while the process lives.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -18,6 +20,9 @@ pub struct NodeFacts {
     pub cluster_id: String,
     pub version: String,
     pub started_ms: i64,
+    /// The last process on this disk did not stop cleanly.
+    #[serde(skip)]
+    pub follows_unclean_stop: bool,
     pub advertised: String,
     #[serde(skip)]
     pub config: Value,
@@ -39,6 +44,9 @@ pub struct MirrorFigures {
     pub name: String,
     pub partitions: i64,
     pub failing: i64,
+    pub failing_topics: Vec<String>,
+    pub misses_topics: bool,
+    pub is_paused: bool,
     pub lag_records: i64,
     pub lag_ms: i64,
 }
@@ -61,6 +69,9 @@ pub struct Node {
     pub quarantine: QuarantineSource,
     cores: OnceLock<Box<dyn Cores>>,
     is_stopping: AtomicBool,
+    started: Instant,
+    /// The console's thread adds to it. No core takes this lock.
+    history: Mutex<History>,
     pub(crate) remembered: Remembered,
     /// The way to the thread of the web console.
     pub console: OnceLock<tokio::sync::mpsc::Sender<crate::visit::Visit>>,
@@ -87,6 +98,7 @@ impl NotReady {
 impl Node {
     /// A node that does not serve yet.
     #[must_use]
+    #[allow(clippy::disallowed_methods)] // No core calls this.
     pub fn new(
         facts: NodeFacts,
         process: fn() -> ProcessFigures,
@@ -98,9 +110,19 @@ impl Node {
             quarantine,
             cores: OnceLock::new(),
             is_stopping: AtomicBool::new(false),
+            started: Instant::now(),
+            history: Mutex::default(),
             remembered: Remembered::default(),
             console: OnceLock::new(),
         }
+    }
+
+    pub(crate) fn uptime_ms(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64
+    }
+
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The node serves: from now on the cores answer. Called once.

@@ -76,6 +76,12 @@ fn expiry_s(file: &Pem) -> Option<i64> {
         .min()
 }
 
+/// Of the first certificate in a file.
+fn lifetime_s(file: &Pem) -> Option<i64> {
+    let validity = Certificate::parse(file.certificates().ok()?.first()?)?.validity;
+    Some(validity.end().saturating_sub(*validity.start()))
+}
+
 impl KeyFiles {
     fn read(&self) -> Contents {
         let read = |store: &PathBuf, password: &Option<PathBuf>| {
@@ -166,7 +172,9 @@ pub struct Loaded {
     pub certificate: Certificate,
     /// When the first certificate of the chain expires, in seconds since 1970.
     pub expires_s: i64,
-    /// The same for the trust file.
+    /// For how long the listener's own certificate is valid in all.
+    pub lifetime_s: i64,
+    /// When the first certificate of the trust file expires.
     pub authorities_expire_s: Option<i64>,
 }
 
@@ -213,6 +221,7 @@ impl Loaded {
                 .transpose()?,
             certificate: certificate.clone(),
             expires_s: expiry_s(chain).unwrap_or(0),
+            lifetime_s: lifetime_s(chain).unwrap_or(i64::MAX),
             authorities_expire_s: authorities.and_then(expiry_s),
             trust,
         })

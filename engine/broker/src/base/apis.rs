@@ -102,6 +102,9 @@ macro_rules! with_apis {
         DescribeGroups: describe_groups::handle {
             reads [Topics, Groups] changes [] needs [Describe Group] response Description
         }
+        DescribeHealth: describe_health::handle {
+            reads [Topics] changes [] needs [Describe Cluster, Describe Topic, Describe Group]
+        }
         DescribeLogDirs: describe_log_dirs::handle {
             reads [Topics, Records] changes [] needs [Describe Cluster]
             denied AtAdmission describe_log_dirs::DescribeLogDirsResponse response Listing

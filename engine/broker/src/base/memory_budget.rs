@@ -6,8 +6,9 @@
 //! has ([`fit`]): defaults are reduced until it does, and what an operator wrote is never changed but
 //! refused where it cannot fit. A node that is ended by the kernel in the night is worse than none.
 //!
-//! Not counted: the page cache, which is the system's, and what grows with the number of topics and
-//! partitions (`idle_partition_bytes` in `docs/internals/benchmarking.md`).
+//! The metadata has no fixed size, so the metrics add it as it is (`Image::memory_bytes`). Not counted: the
+//! page cache, which is the system's, and what grows with the number of local replicas
+//! (`idle_partition_bytes` in `docs/internals/benchmarking.md`).
 
 use highwater_base::limits::{
     ARENA_CHUNK_BYTES, ARENA_CHUNKS_AHEAD, DISK_OPERATIONS_MAX, MAILBOX_BYTES, TLS_SHARES,

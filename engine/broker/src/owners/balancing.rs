@@ -33,6 +33,7 @@ use highwater_membership::version::BALANCER;
 use highwater_meta::change::LoadReport;
 use highwater_meta::config::balancer::NodeMode;
 use highwater_meta::{Image, MetadataRecord, internal_topics};
+use highwater_ops::figures::ControllerFigures;
 
 use self::applicants::Applicants;
 use self::healing::Healing;
@@ -125,6 +126,18 @@ fn after(core: &Core, from: Now, delays: u64) -> u64 {
 fn is_up(core: &Core, now: Now, node: NodeId) -> bool {
     let controller = core.control().and_then(|it| it.controller());
     core.is_up(node.0) || controller.is_some_and(|it| it.is_up(node, now.monotonic_ns))
+}
+
+/// The partitions of internal topics that have fewer replicas than they should.
+fn weak_internal_partitions(image: &Image) -> usize {
+    let topics = internal_topics::ALL
+        .iter()
+        .filter_map(|it| image.topic_by_name(it.name));
+    let partitions = topics.flat_map(|topic| (0..topic.partitions).map(|at| topic.partition(at)));
+    let placed = partitions.filter_map(|it| image.cluster.partition(it));
+    placed
+        .filter(|it| it.target.factor() < INTERNAL_REPLICAS)
+        .count()
 }
 
 impl Balancing {
@@ -456,6 +469,40 @@ impl Balancing {
     fn rejections(&self) -> Vec<String> {
         let links = self.rejections.keys().cloned();
         links.chain(self.applicants.rejections()).collect()
+    }
+
+    /// What only the controller knows of the cluster's health.
+    pub fn figures(&self, core: &Core) -> ControllerFigures {
+        let (cluster, healing) = (&core.image.cluster, self.healing_report(core));
+        let in_service = || {
+            cluster
+                .nodes()
+                .filter(|it| !cluster.is_drained(it.incarnation.node))
+        };
+        let racks = in_service().filter_map(|it| it.registration.rack.as_deref());
+        // With fewer racks, one of them has to hold a majority.
+        let has_racks = BTreeSet::from_iter(racks).len() >= 3;
+        let voters = core
+            .control()
+            .map(|it| it.voters().nodes())
+            .unwrap_or_default();
+        let never_joined = voters.iter().filter(|it| cluster.node(**it).is_none());
+
+        ControllerFigures {
+            voters_never_joined: never_joined.map(|it| it.0).collect(),
+            rack_of_majority: rack_of_majority(&core.image, &voters)
+                .filter(|_| has_racks)
+                .map(str::to_owned),
+            crowded_partitions: if has_racks { self.findings.crowded } else { 0 },
+            weak_internal_partitions: match in_service().count() {
+                INTERNAL_REPLICAS.. => weak_internal_partitions(&core.image),
+                _ => 0,
+            },
+            rejections: self.rejections(),
+            is_healing_held_back: healing.is_held_back,
+            unhealable_without_leader: healing.without_leader,
+            unhealable_without_space: healing.without_space,
+        }
     }
 
     /// The state, and the partitions from `page` on.

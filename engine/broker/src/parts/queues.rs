@@ -91,6 +91,11 @@ impl Queues {
         self.receive(QueueMail::Called(ticket, result));
     }
 
+    /// As [`QueueTable::stalled_letters`].
+    pub fn stalled_letters(&self, core: &Core, now: Now) -> Vec<(String, String)> {
+        self.parts.table.stalled_letters(core, now)
+    }
+
     /// Something has happened to a log.
     #[inline]
     pub fn touch(&mut self, log: LogId) {

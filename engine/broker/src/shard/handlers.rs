@@ -26,6 +26,7 @@ pub(crate) mod denial;
 mod describe_cluster;
 mod describe_configs;
 mod describe_groups;
+mod describe_health;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;

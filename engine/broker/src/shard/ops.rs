@@ -15,6 +15,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use highwater_balancer::Disk;
 use highwater_base::{Now, Offset};
 use highwater_ops::figures::tier::CoreTier;
 use highwater_ops::figures::{
@@ -29,6 +30,7 @@ use crate::base::connection::Connection;
 use crate::base::message::Message;
 use crate::base::partition_table::Owner;
 use crate::base::shutdown::Stop;
+use crate::owners::balancing::loads::own_disk;
 use crate::owners::scrubbing::scrub_figures;
 use crate::parts::coordinators::transactions::transaction_figures;
 use crate::shard::Shard;
@@ -216,6 +218,9 @@ impl Shard {
             bounds: self.bounds(gauges),
             disk_bytes: space.map_or(0, |space| space.total_bytes),
             disk_usable_bytes: space.map_or(0, |space| space.usable_bytes),
+            is_disk_filling: own_disk(&self.core).is_some_and(Disk::is_filling),
+            metadata_bytes: self.core.image.memory_bytes(self.core.cores) as u64,
+            stalled_letters: self.queues.stalled_letters(&self.core, now),
             records_in: total.records_in,
             bytes_in: total.bytes_in,
             records_out: total.records_out,
@@ -227,7 +232,7 @@ impl Shard {
             transactions: self.coordinators.transactions.figures(),
             scrub: scrub_figures(&self.core, repaired.unwrap_or_default()),
             groups: self.coordinators.groups.coordinator_figures(),
-            cluster: cluster_figures(&self.core),
+            cluster: cluster_figures(&self.core, self.owners.metadata.balancing()),
         }
     }
 
@@ -273,6 +278,7 @@ impl Shard {
     fn share_of(&self, now: Now, log: LogId) -> TopicFigures {
         let meter = self.core.logs[log].meter;
         let compaction = self.policies.compaction.figures_of(&self.core, log);
+        let tier = self.core.tiers.status(&self.core.store, log);
         TopicFigures {
             name: String::new(),
             partitions: 1,
@@ -284,6 +290,8 @@ impl Shard {
             bytes_out: meter.bytes_out,
             compaction: compaction.map(Into::into),
             transactions: transaction_figures(&self.core, now, log),
+            tiered: u64::from(tier.is_some()),
+            tier_failing: tier.map_or(0, |it| u64::from(it.problem.is_some())),
         }
     }
 

@@ -6,24 +6,27 @@ use std::rc::Rc;
 
 use highwater_cli::node_actions::{self, NodeAction};
 use highwater_client::calls::ElectPreferredLeaders;
+use highwater_health::{Condition, NodeOverview, Overview, Severity, Tally, Verdict, names};
+use highwater_ops::collect;
+use highwater_ops::figures::Holder;
 use highwater_ops::figures::slow::SlowRequest;
-use highwater_ops::figures::{DamageFigures, Holder};
+use highwater_ops::health::Examination;
 use highwater_ops::inspection::{ElectionFigures, Found, Inspect, Nodes};
-use highwater_ops::{Answer, Question, cluster, collect, refusals};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::listing;
 use super::topics::GetReplicas;
 use crate::arguments::Arguments;
-use crate::caller::Caller;
+use crate::caller::{Caller, Gathered};
 use crate::failure::{Failure, Outcome};
 use crate::history::{CoreLoad, Sample};
 use crate::layout::{Layout, lagging};
 use crate::{Console, MATCHING, wall_ms};
 
-/// Partitions that a core checks between two pauses.
-const CHECKED_PER_QUESTION: usize = 100;
+const MAINTENANCE: &str = "node-in-maintenance";
+/// The notices that `findings` has beside the faults.
+const NOTICES_AS_FINDINGS: [&str; 3] = [MAINTENANCE, names::SETTINGS_DIFFER, names::MODE_CONFLICT];
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GetStatus;
@@ -39,7 +42,10 @@ pub(crate) struct Status {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Health {
+    /// The faults as words after the node's name, which is all that earlier releases send and read.
     problems: Vec<String>,
+    #[serde(default)]
+    conditions: Option<Vec<Condition>>,
     version: Option<String>,
     disk_bytes: Option<u64>,
     disk_usable_bytes: Option<u64>,
@@ -60,53 +66,80 @@ pub(crate) struct GetCopies {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GetSlowRequests {}
 
-/// What is wrong with the cluster and what to do, the worst first.
-fn findings(nodes: &Nodes, layout: &Layout) -> Vec<String> {
-    let mut findings = Vec::new();
-    if 2 * nodes.all.iter().filter(|it| it.up).count() <= nodes.all.len() {
-        findings
-            .push("This node reaches no majority. Start the others, or repair the network.".into());
-    } else if nodes.controller.is_none() {
-        findings.push("No controller is reachable. Start a majority of the nodes.".into());
+fn overview(nodes: &Nodes, layout: &Layout) -> Overview {
+    let tally = |count: u64| Tally {
+        count: count as usize,
+        examples: Vec::new(),
+    };
+    let all = nodes.all.iter().map(|node| NodeOverview {
+        id: node.id,
+        address: node.address.clone(),
+        is_down: !node.up,
+        down_since: None,
+        is_behind: layout.count(&|it| lagging(it).any(|it| it == node.id)) > 0,
+        is_being_replaced: node.mode == "replacing",
+    });
+    Overview {
+        has_controller: nodes.controller.is_some(),
+        nodes: all.collect(),
+        unavailable: tally(layout.count(&|it| it.leader.is_none())),
+        under_replicated: tally(layout.under_replicated()),
     }
-    if let count @ 1.. = layout.count(&|it| it.leader.is_none()) {
-        findings.push(format!(
-            "Partitions without a leader: {count}. They need a majority of their replicas."
-        ));
-    }
-    if let count @ 1.. = layout.under_replicated() {
-        findings.push(format!("Under-replicated partitions: {count}."));
-    }
-    for node in &nodes.all {
-        let id = node.id;
-        findings.extend(match node.mode {
-            "replacing" => Some(format!(
-                "Node {id} is being replaced. Start its replacement."
-            )),
-            _ if !node.up => Some(format!(
-                "Node {id} is down. Restart it; its replicas catch up automatically."
-            )),
-            _ if layout.count(&|it| lagging(it).any(|it| it == id)) > 0 => Some(format!(
-                "Node {id} is catching up. Wait for it before you stop another node."
-            )),
-            "maintenance" => Some(format!(
-                "Node {id} is in maintenance. Resume it when the work is done."
-            )),
-            _ => None,
+}
+
+/// The conditions that the nodes report.
+fn verdict_of(reports: &Gathered<Status>) -> Verdict {
+    let mut verdict = Verdict::default();
+    for (node, Status { health, .. }) in &reports.results {
+        let of_earlier_release = health.problems.iter().map(|words| {
+            Condition::new(
+                "node-problem",
+                Severity::Warning,
+                format!("It {words}."),
+                "",
+            )
         });
+        let conditions = health.conditions.clone();
+        verdict.add_node(
+            *node,
+            conditions.unwrap_or_else(|| of_earlier_release.collect()),
+        );
     }
-    findings
+    verdict
+}
+
+/// The conditions that the nodes report, without the metadata's.
+pub(super) async fn node_conditions(caller: &Caller) -> Outcome<Verdict> {
+    Ok(verdict_of(&caller.on_all(&|_| GetStatus).await?))
 }
 
 pub(super) async fn status(caller: &Caller) -> Outcome {
     let (reports, layout) =
         futures_util::future::join(caller.on_all(&|_| GetStatus), caller.layout()).await;
     let (reports, layout, nodes) = (reports?, layout?, caller.console.nodes().await?);
-    let mut findings = findings(&nodes, &layout);
+
+    let mut verdict = verdict_of(&reports);
+    verdict.add(overview(&nodes, &layout).conditions());
+    for node in nodes.all.iter().filter(|it| it.up) {
+        if !reports.results.contains_key(&node.id) {
+            verdict.add_silent(node.id, "it does not respond");
+        } else if node.mode == "maintenance" {
+            let cause = format!("Node {} is in maintenance.", node.id);
+            let remedy = "Resume it when the work is done.";
+            verdict.add([Condition::new(MAINTENANCE, Severity::Notice, cause, remedy)]);
+        }
+    }
+    let conditions = verdict.conditions();
+    let is_finding = |it: &&Condition| it.is_fault() || NOTICES_AS_FINDINGS.contains(&&it.name[..]);
+    let findings = Vec::from_iter(conditions.iter().filter(is_finding).map(Condition::text));
+    let conditions = Vec::from_iter(conditions.iter().map(|condition| {
+        let mut row = json!(condition);
+        row["text"] = condition.text().into();
+        row
+    }));
+
     let listed = Vec::from_iter(nodes.all.iter().map(|node| {
         let (report, mut row) = (reports.of(Some(node.id)), json!(node));
-        let problems = report.iter().flat_map(|it| &it.health.problems);
-        findings.extend(problems.map(|it| format!("Node {} {it}.", node.id)));
         row["leaders"] = layout.count(&|it| it.leader == Some(node.id)).into();
         row["replicas"] = layout.count(&|it| it.replicas.contains(&node.id)).into();
         row["lagging"] = layout
@@ -123,66 +156,23 @@ pub(super) async fn status(caller: &Caller) -> Outcome {
     Ok(json!({
         "controller": nodes.controller, "standalone": nodes.is_standalone, "nodes": listed,
         "topics": layout.topics.len(), "partitions": layout.count(&|_| true), "findings": findings,
+        "healthy": verdict.is_healthy(), "conditions": conditions,
         "elections": reports.of(nodes.controller).map_or(&[][..], |it| &it.elections),
         "under_replicated": layout.under_replicated(), "warnings": reports.warnings,
     }))
 }
 
-/// What only this node knows of its health. All callers share it, so it names no topic or group.
+/// What only this node knows of its health. All callers share it.
 async fn health(console: Rc<Console>) -> Outcome<Health> {
-    let (mut cores, mut damage) = (
-        collect::core_figures(console.node.cores()?).await?,
-        DamageFigures::default(),
-    );
-    for core in console.cores()? {
-        let mut from = String::new();
-        loop {
-            let question = Question::Damage {
-                from,
-                partitions_max: CHECKED_PER_QUESTION,
-                listed_max: 0,
-            };
-            let Answer::Damage { damage: page, next } =
-                collect::query(console.node.cores()?, core, question).await?
-            else {
-                unreachable!("{MATCHING}")
-            };
-            damage.add(page, 0);
-            let Some(next) = next else { break };
-            from = next;
-            console.health.pause().await;
-        }
-    }
-    // The layout tells what the cluster lacks.
-    cores[0]
-        .cluster
-        .iter_mut()
-        .for_each(|it| it.unreachable.clear());
-    let mut problems = Vec::from_iter(
-        cluster::lacks(&cores, &Default::default())
-            .iter()
-            .map(|it| format!("lacks {}: {}", it.what, it.because)),
-    );
-    cores[0].cluster = None;
-    problems.extend(
-        refusals::refusals(&cores, &damage)
-            .iter()
-            .map(|it| format!("rejects {}: {}", it.work, it.because)),
-    );
-    problems.extend(
-        damage
-            .any()
-            .then(|| "has corrupt or unverified partitions; its /health lists them".to_owned()),
-    );
-    problems.extend(
-        cores
-            .iter()
-            .filter(|it| it.lacks_memory)
-            .map(|it| format!("has no memory for appends on core {}", it.core)),
-    );
+    let pause = async || console.health.pause().await;
+    let examination = Examination::collect(console.node.cores()?, pause).await?;
+    let (conditions, cores) = (examination.conditions(&console.node), &examination.cores);
+    let faults = conditions.iter().filter(|it| it.is_fault());
+    let problems = faults.map(|it| format!("reports: {}", it.cause.trim_end_matches('.')));
     Ok(Health {
         holders: cores.first().map(|it| it.holders.clone()),
-        problems,
+        problems: problems.collect(),
+        conditions: Some(conditions),
         version: Some(console.node.facts.version.clone()),
         disk_bytes: Some(cores[0].disk_bytes),
         disk_usable_bytes: Some(cores[0].disk_usable_bytes),
@@ -192,13 +182,18 @@ async fn health(console: Rc<Console>) -> Outcome<Health> {
 pub(super) async fn status_here(caller: &Caller, _: GetStatus) -> Outcome<Status> {
     let console = &caller.console;
     let collect = health(Rc::clone(console));
-    let health = match console.health.recent(Default::default(), collect).await {
+    let mut health = match console.health.recent(Default::default(), collect).await {
         Some(health) => Health::clone(&*health?),
         None => Health {
             problems: vec!["has not reported on its partitions yet".into()],
             ..Health::default()
         },
     };
+    for condition in health.conditions.iter_mut().flatten() {
+        condition.topics.retain(|it| caller.sees_topic(it));
+        condition.groups.retain(|it| caller.sees_group(it));
+    }
+
     let Found::Elections(elections) = console.inspect(0, Inspect::Elections).await? else {
         unreachable!("{MATCHING}")
     };
@@ -293,7 +288,13 @@ pub(super) async fn moves(caller: &Caller, it: &Arguments) -> Outcome {
                     .log_bytes,
             )
         };
-        let copied = to.iter().map(|node| bytes(Some(*node)).unwrap_or(0)).min();
+        // A node that has responded without the replica has not begun to copy it.
+        let copied = |node: &i32| {
+            found
+                .of(Some(*node))
+                .map(|_| bytes(Some(*node)).unwrap_or(0))
+        };
+        let copied = to.iter().map(copied).min().flatten();
         json!({
             "topic": topic, "partition": index, "from": from, "to": to,
             "bytes": bytes(*leader), "copied_bytes": copied,

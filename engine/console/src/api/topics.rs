@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use futures_util::future::join;
 use highwater_client::calls::{CreatePartitions, CreateTopic, DeleteTopic};
 use highwater_ops::figures::{PartitionFigures, TopicFigures};
 use highwater_ops::inspection::{Found, Inspect, Placement};
@@ -45,10 +46,19 @@ pub(super) async fn list(caller: &Caller, it: &Arguments) -> Outcome {
     });
     let (page, total) = it.page(ordered.filter(|it| matches(it.0) && caller.sees_topic(it.0)))?;
     let names = || page.iter().map(|it| it.0.clone()).collect();
-    let shares = caller.on_all(&|_| GetShares { topics: names() }).await?;
-    let listed = page
-        .iter()
-        .map(|(name, partitions)| row(name, partitions, &shares));
+    let shares = |_| GetShares { topics: names() };
+    let (shares, verdict) = join(
+        caller.on_all(&shares),
+        super::cluster::node_conditions(caller),
+    )
+    .await;
+    let (shares, verdict) = (shares?, verdict?);
+
+    let listed = page.iter().map(|(name, partitions)| {
+        let mut row = row(name, partitions, &shares);
+        row["conditions"] = json!(Vec::from_iter(verdict.faults_of(name)));
+        row
+    });
     Ok(listing(listed.collect(), total, &shares.warnings))
 }
 

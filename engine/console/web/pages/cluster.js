@@ -109,11 +109,11 @@ async function moves(view) {
       [
         "Progress",
         (it) => [
-          h("progress", { value: it.copied_bytes, max: it.bytes || 1, "aria-label": "Copied" }),
+          h("progress", { value: it.copied_bytes ?? 0, max: it.bytes || 1, "aria-label": "Copied" }),
           ` ${bytes(it.copied_bytes)} of ${bytes(it.bytes)}`,
         ],
         undefined,
-        (it) => it.copied_bytes / (it.bytes || 1),
+        (it) => (it.copied_bytes ?? 0) / (it.bytes || 1),
       ],
     ],
     "moves",

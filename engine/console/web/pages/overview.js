@@ -15,11 +15,21 @@ const SPANS = { 1: "Last minute", 5: "Last 5 minutes", 15: "Last 15 minutes", 60
 
 /** @param {Cluster} cluster */
 export function health(cluster) {
-  const all = [...cluster.findings, ...cluster.warnings];
+  const isFine = !cluster.findings.length && !cluster.warnings.length;
   const fine = cluster.partitions
     ? "Healthy: every partition has a leader and all its replicas in sync."
     : "Healthy, and without topics so far.";
-  return h("div", { role: "status" }, all.length ? warnings(all) : notice("good", fine));
+  return h(
+    "div",
+    { role: "status" },
+    isFine && notice("good", fine),
+    cluster.conditions.map(({ severity, text }) =>
+      severity === "notice" && !cluster.findings.includes(text)
+        ? h("p", {}, muted(text))
+        : notice(severity === "critical" ? "bad" : "warn", text),
+    ),
+    warnings(cluster.warnings),
+  );
 }
 
 /**

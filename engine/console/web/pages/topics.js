@@ -87,9 +87,10 @@ function deleteTopic(topic) {
 /** @param {Topic} topic */
 function topicState(topic) {
   if (topic.leaderless) return badge("bad", `${topic.leaderless} without leader`);
-  return topic.under_replicated
-    ? badge("warn", `${topic.under_replicated} under-replicated`)
-    : badge("good", "healthy");
+  const [worst] = topic.conditions ?? [];
+  if (worst?.severity === "critical") return badge("bad", worst.name);
+  if (topic.under_replicated) return badge("warn", `${topic.under_replicated} under-replicated`);
+  return worst ? badge("warn", worst.name) : badge("good", "healthy");
 }
 
 /** @param {View} view */

@@ -2,9 +2,7 @@
 
 use super::*;
 use crate::catalog::ALL;
-use crate::figures::{
-    ApiRequests, ClosedConnections, CommittedOffset, ReplicaFigures, SoftwareConnections,
-};
+use crate::figures::{ApiRequests, ClosedConnections, CommittedOffset, SoftwareConnections};
 use crate::node::MemoryPool;
 
 fn bound(name: &'static str, scope: BoundScope) -> BoundFigure {
@@ -105,6 +103,7 @@ fn exposed() -> String {
             failing: 1,
             lag_records: 5,
             lag_ms: 1500,
+            ..Default::default()
         });
     let groups = Groups {
         listed: vec![group],
@@ -117,29 +116,33 @@ fn exposed() -> String {
         unvouched: 4,
         disk_full: 5,
         disk_full_since_ms: Some(6000),
-        replicas: ReplicaFigures::default(),
-        partitions: Vec::new(),
+        ..DamageFigures::default()
     };
-    expose(&Snapshot {
-        node: &node,
-        is_ready: true,
-        certificates: &[crate::access::Expiry {
-            listener: "SECURE",
-            chain_s: 60,
-            authorities_s: Some(90),
-            revocations_s: Some(30),
-        }],
-        process: ProcessFigures::default(),
-        cores: &[core(0), core(1)],
-        topics: &topics,
-        groups: &groups,
-        damage: &[damage.clone(), DamageFigures::default()],
-        quarantine: &[QuarantineFigures {
-            reason: "unknown",
-            topics: 2,
-            bytes: 5,
-        }],
-    })
+    expose(
+        &Snapshot {
+            node: &node,
+            uptime_ms: 0,
+            is_ready: true,
+            certificates: &[crate::access::Expiry {
+                listener: "SECURE",
+                chain_s: 60,
+                lifetime_s: 600,
+                authorities_s: Some(90),
+                revocations_s: Some(30),
+            }],
+            process: ProcessFigures::default(),
+            cores: &[core(0), core(1)],
+            topics: &topics,
+            groups: &groups,
+            damage: &[damage.clone(), DamageFigures::default()],
+            quarantine: &[QuarantineFigures {
+                reason: "unknown",
+                topics: 2,
+                bytes: 5,
+            }],
+        },
+        &Default::default(),
+    )
 }
 
 #[test]

@@ -208,6 +208,7 @@ macro_rules! for_each_api {
             purge_bucket PurgeBucketRequest PurgeBucketResponse,
             accept_bucket_loss AcceptBucketLossRequest AcceptBucketLossResponse,
             attach_topic AttachTopicRequest AttachTopicResponse,
+            describe_health DescribeHealthRequest DescribeHealthResponse,
             inspect_bucket InspectBucketRequest InspectBucketResponse,
             inspect_restore InspectRestoreRequest InspectRestoreResponse,
             preview_deletion PreviewDeletionRequest PreviewDeletionResponse,

@@ -3,14 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_base::ErrorCode;
 use highwater_base::account::{Account, Need};
+use highwater_base::{ErrorCode, Now};
 use highwater_groups::Holder;
 use highwater_store::LogId;
 use highwater_transactions::call::Address;
 
+use crate::core::Core;
 use crate::parts::queues::mail::{Alarms, QueueContext, QueueMail, ToQueue, ToSession};
 use crate::parts::queues::queue::{Queue, Readers, led_log};
+
+/// Letters fail for a moment whenever their partition gets another leader.
+const STALLED_MS: u64 = 3_000;
+const STALLED_LISTED_MAX: usize = 16;
 
 #[derive(Default)]
 pub struct QueueTable {
@@ -20,6 +25,8 @@ pub struct QueueTable {
     last_id: u64,
     /// Those that have to advance in this turn.
     pub touched: BTreeSet<u64>,
+    /// Those whose dead letters cannot be written, and since when.
+    stalled: BTreeMap<u64, Now>,
     pub alarms: Alarms,
     pub readers: Readers,
 }
@@ -82,9 +89,25 @@ impl QueueTable {
                 return self.end(cx, id);
             };
             self.alarms.set(id, &mut queue.armed_ns, at_ns);
+            match queue.letters_failing_since() {
+                Some(since) => self.stalled.insert(id, since),
+                None => self.stalled.remove(&id),
+            };
             let bytes = queue.bytes();
             cx.count(&mut queue.charge, bytes);
         }
+    }
+
+    /// The groups and topics of the first queues whose dead letters have waited for a while.
+    pub fn stalled_letters(&self, core: &Core, now: Now) -> Vec<(String, String)> {
+        let first = self.stalled.iter().take(STALLED_LISTED_MAX);
+        let lasting = first.filter(|(_, since)| now.reached(since.plus_ms(STALLED_MS)));
+        let named = lasting.filter_map(|(id, _)| {
+            let queue = self.all.get(id)?;
+            let topic = core.image.topic(queue.partition.0)?;
+            Some((queue.group.to_string(), topic.name.to_string()))
+        });
+        named.collect()
     }
 
     fn end(&mut self, cx: &mut QueueContext<'_>, id: u64) {
@@ -92,6 +115,7 @@ impl QueueTable {
         queue.dismiss(cx);
         cx.count(&mut queue.charge, 0);
         self.alarms.set(id, &mut queue.armed_ns, u64::MAX);
+        self.stalled.remove(&id);
         self.by_log.remove(&(queue.log, id));
         self.by_name.remove(&(queue.group, queue.partition));
     }

@@ -10,9 +10,13 @@ use highwater_replication::{HealthCondition, Liveness};
 
 use super::sliced::logs_among;
 use crate::core::Core;
+use crate::owners::balancing::Balancing;
 
 /// Core 0 tells it for the node. A standalone node has nothing to tell.
-pub(super) fn cluster_figures(core: &Core) -> Option<ClusterFigures> {
+pub(super) fn cluster_figures(
+    core: &Core,
+    balancing: Option<&Balancing>,
+) -> Option<ClusterFigures> {
     let (replicator, control) = (core.replicator.as_ref()?, core.control()?);
     let here = core.node.config.node_id;
     // Who was elected here decides once it knows all that was decided before.
@@ -44,6 +48,7 @@ pub(super) fn cluster_figures(core: &Core) -> Option<ClusterFigures> {
         suspected: suspected.len() as u64,
         stalled_cores: said.map(|it| u64::from(it.stalled_cores)).sum(),
         metadata_lag_records: (farthest.0 - applied.0) as u64,
+        controller: balancing.map(|it| it.figures(core)),
         joined: !core.is_joining(),
         coordinator: coordinator.filter(decides),
         unreachable: nodes.filter(|node| !core.is_up(*node)).collect(),
@@ -145,6 +150,6 @@ mod tests {
             ..ReplicaFigures::default()
         };
         assert_eq!(replicas(&test), led);
-        assert_eq!(cluster_figures(&test.shard.core,), None);
+        assert_eq!(cluster_figures(&test.shard.core, None), None);
     }
 }

@@ -35,6 +35,9 @@ pub(super) fn damage_of(
         replicas: replicas_of(core, topic, partitions.clone()),
         ..DamageFigures::default()
     };
+    if damage.replicas.under_min_isr > 0 {
+        damage.under_min_isr_topics.push(topic.name.to_string());
+    }
     let Some(entry) = core.table.by_id(topic.id) else {
         return damage;
     };

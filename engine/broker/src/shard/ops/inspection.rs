@@ -41,6 +41,10 @@ impl Shard {
             Inspect::Relay(node, bytes) => {
                 Found::Relay(relay_to(&mut self.core, NodeId(*node), bytes))
             }
+            Inspect::HealthReport(since_ns, conditions) => {
+                self.owners.inbox.health = Some((*since_ns, conditions.clone()));
+                Found::HealthReport
+            }
             Inspect::Inbox => self.owners.inbox.pop()?,
         })
     }

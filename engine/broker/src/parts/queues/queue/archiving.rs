@@ -33,6 +33,8 @@ pub(super) struct Archiving {
     pub bytes: usize,
     pub paused_until_ns: u64,
     warns_at_ns: u64,
+    /// Since when every attempt to write letters has failed.
+    failing_since: Option<Now>,
 }
 
 impl Archiving {
@@ -57,6 +59,7 @@ impl Queue {
         // A letter of a letter would come back to the same group for ever.
         if name.is_empty() || name == topic {
             self.archiving.chosen.clear();
+            self.archiving.failing_since = None;
             return self.window.archive(0..i64::MAX);
         }
         if self.archiving.chosen.is_empty() {
@@ -154,7 +157,15 @@ impl Queue {
         Ok(())
     }
 
+    /// Since when dead records wait, because their letters cannot be written.
+    pub fn letters_failing_since(&self) -> Option<Now> {
+        self.archiving
+            .failing_since
+            .filter(|_| !self.archiving.chosen.is_empty())
+    }
+
     fn pause_letters(&mut self, now: Now, why: &str) {
+        self.archiving.failing_since.get_or_insert(now);
         self.archiving.paused_until_ns = now.plus_ms(RETRY_MS);
         if self.archiving.take_warning(now) {
             tracing::warn!(
@@ -188,6 +199,7 @@ impl Queue {
         if let Some(code) = error {
             return self.pause_letters(now, code.message());
         }
+        self.archiving.failing_since = None;
         self.archiving.chosen.drain(..offsets.len());
         offsets
             .iter()
