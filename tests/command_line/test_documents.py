@@ -111,8 +111,8 @@ def documents_in(text):
 def test_json_is_what_its_schema_says(args):
     schema = closed(json.loads((ROOT / "docs" / "cli.schema.json").read_text(encoding="utf-8")))
     jsonschema.Draft202012Validator.check_schema(schema)
-    # The exception is a part of other definitions, and no command.
-    untried = set(schema["$defs"]) - {"compaction"}
+    # The exceptions are parts of other definitions, and no commands.
+    untried = set(schema["$defs"]) - {"compaction", "conditions"}
 
     def validate(line):
         words = line.split()

@@ -9,6 +9,7 @@ pub(crate) mod maintenance;
 mod replace;
 mod shrink;
 pub(crate) mod status;
+mod survival;
 mod upgrade;
 
 use clap::Subcommand;
@@ -38,8 +39,8 @@ pub enum ClusterCommand {
     /// Show the cluster's id, its brokers and the active controller.
     #[command(after_help = "Example:\n  highwater cluster describe -b broker1:9092")]
     Describe(Watched),
-    /// Show cluster health: nodes that are down, leaders per node, under-replicated and unavailable
-    /// partitions, and what to do. Exit code 1 when the cluster is unhealthy.
+    /// Show cluster health: the nodes, the failures that it survives, and each condition with its remedy.
+    /// Exit code 1 with a warning or a critical condition.
     #[command(after_help = "Example:\n  highwater cluster status -b broker1:9092 --json")]
     Status(Watched),
     /// Show the data directory of each node: its partitions, size and free space.
@@ -47,8 +48,8 @@ pub enum ClusterCommand {
   highwater cluster log-dirs
   highwater cluster log-dirs 'orders*'     also the size of these topics on each node")]
     LogDirs(log_dirs::LogDirsArguments),
-    /// Reassign all replicas of a node to the other nodes, so that it can be decommissioned. The balancer
-    /// gives it no new ones until `resume`.
+    /// Reassign all replicas of a node, and its vote, to the other nodes, so that it can be decommissioned.
+    /// It gets no new ones until `resume`.
     #[command(after_help = "Examples:
   highwater cluster drain 4 --dry-run              show the planned reassignments
   highwater cluster drain 4
@@ -72,9 +73,12 @@ pub enum ClusterCommand {
   highwater cluster balancer --wait                after adding a node
   highwater cluster balancer off")]
     Balancer(balancer::BalancerArguments),
-    /// Check whether all partitions and the controller stay available without a node. Exit code 1 if not.
-    #[command(after_help = "Example:\n  highwater cluster can-stop 2 --wait")]
-    CanStop(maintenance::StopArguments),
+    /// Check whether all partitions and the controller stay available without a node or a rack. Exit code 1
+    /// if not.
+    #[command(after_help = "Examples:
+  highwater cluster can-stop 2 --wait
+  highwater cluster can-stop --rack eu-1a")]
+    CanStop(maintenance::CanStopArguments),
     /// Put a node in maintenance: check as can-stop does, and move its leaders to other nodes.
     #[command(after_help = "Example:\n  highwater cluster maintain 2")]
     Maintain(maintenance::StopArguments),

@@ -17,6 +17,7 @@ mod debug;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod group;
+mod health;
 pub mod http;
 mod loss;
 pub mod node_actions;

@@ -27,10 +27,15 @@ pub const EDGES: &[(&str, &[&str])] = &[
     ),
     ("highwater-security", &["highwater-base"]),
     ("highwater-tls", &["highwater-base"]),
-    ("highwater-ops", &["highwater-security", "highwater-tls"]),
+    ("highwater-health", &[]),
+    (
+        "highwater-ops",
+        &["highwater-health", "highwater-security", "highwater-tls"],
+    ),
     (
         "highwater-console",
         &[
+            "highwater-health",
             "highwater-http",
             "highwater-mirror",
             "highwater-cli-base",
@@ -115,6 +120,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-cli",
         &[
+            "highwater-health",
             "highwater-cli-base",
             "highwater-security",
             "highwater-tls",
@@ -159,6 +165,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-broker",
         &[
+            "highwater-health",
             "highwater-tiering",
             "highwater-security",
             "highwater-balancer",
@@ -222,6 +229,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-sim",
         &[
+            "highwater-balancer",
             "highwater-mirror",
             "highwater-restore",
             "highwater-tiering",

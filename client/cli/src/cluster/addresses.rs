@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use highwater_client::calls::{ClusterDescription, DescribeVoters, DescribedBroker, Target};
 use highwater_client::driver::on_tokio::Client;
+use highwater_health::Severity::{Critical, Warning};
+use highwater_health::{Condition, names};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -12,26 +14,34 @@ use tokio::time::timeout;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Faults that no single node notices, each with its remedy.
-pub(super) async fn findings(client: &Client, cluster: &ClusterDescription) -> Vec<String> {
+pub(super) async fn findings(client: &Client, cluster: &ClusterDescription) -> Vec<Condition> {
     let up = Vec::from_iter(cluster.brokers.iter().filter(|it| !it.fenced).cloned());
     let mut findings = Vec::new();
     for (at, node) in up.iter().enumerate() {
         let is_same = |it: &&DescribedBroker| (&it.host, it.port) == (&node.host, node.port);
         findings.extend(up[..at].iter().find(is_same).map(|first| {
-            format!(
-                "Nodes {} and {} both advertise {}:{}, so clients cannot reach both. Give each its own \
-                 `listen` or `advertised`.",
+            let cause = format!(
+                "Nodes {} and {} both advertise {}:{}, so clients cannot reach both.",
                 first.id, node.id, node.host, node.port
-            )
+            );
+            let remedy = "Give each its own `listen` or `advertised`.";
+            Condition::new("address-shared", Critical, cause, remedy)
         }));
     }
     // Other brokers may not know the request.
     let voters = timeout(TIMEOUT, client.call(Target::Any, &DescribeVoters)).await;
     for (id, host, port) in voters.ok().and_then(Result::ok).unwrap_or_default() {
         if !cluster.brokers.iter().any(|it| it.id == id) {
-            findings.push(format!(
+            let cause = format!(
                 "Node {id} ({host}:{port}) is a metadata voter but has never joined, so the cluster \
-                 survives one failure less. Start it; if it runs, its log says why it cannot join."
+                 survives one failure less."
+            );
+            let remedy = "Start it; if it runs, its log says why it cannot join.";
+            findings.push(Condition::new(
+                names::VOTER_NEVER_JOINED,
+                Warning,
+                cause,
+                remedy,
             ));
         }
     }
@@ -39,7 +49,10 @@ pub(super) async fn findings(client: &Client, cluster: &ClusterDescription) -> V
         .join_all()
         .await;
     unreachable.sort();
-    findings.extend(unreachable.into_iter().flatten());
+    findings.extend(unreachable.into_iter().flatten().map(|cause| {
+        let remedy = "Check its `advertised` and the network in between.";
+        Condition::new("address-unreachable", Critical, cause, remedy)
+    }));
     findings
 }
 
@@ -51,8 +64,7 @@ async fn probe(node: DescribedBroker) -> Option<String> {
         Err(_) => "no response".to_owned(),
     };
     Some(format!(
-        "Node {} advertises {}:{port}, which this host cannot reach ({why}). Check its `advertised` and \
-         the network in between.",
+        "Node {} advertises {}:{port}, which this host cannot reach ({why}).",
         node.id, node.host
     ))
 }

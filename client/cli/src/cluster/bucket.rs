@@ -6,6 +6,7 @@ use highwater_client::calls::{
     Call, ClusterDescription, InspectBucket, ListHeldPartitions, Target,
 };
 use highwater_client::driver::on_tokio::Client;
+use highwater_health::{Condition, Severity};
 
 use crate::confirmation::some_of;
 
@@ -19,13 +20,19 @@ async fn ask<C: Call>(client: &Client, target: Target, call: C) -> Option<C::Ans
         .ok()
 }
 
-pub(super) async fn findings(client: &Client, cluster: &ClusterDescription) -> Vec<String> {
+pub(super) async fn findings(client: &Client, cluster: &ClusterDescription) -> Vec<Condition> {
     let mut findings = Vec::new();
     // Other brokers, and clusters without a bucket, return an error.
     if let Some(state) = ask(client, Target::Any, InspectBucket { probes: false }).await
         && let Some(reason) = state.read_only_reason
     {
-        findings.push(format!("Nothing is uploaded to {}: {reason}.", state.url));
+        let cause = format!("Nothing is uploaded to {}: {reason}.", state.url);
+        findings.push(Condition::new(
+            "bucket-read-only",
+            Severity::Warning,
+            cause,
+            "",
+        ));
     }
 
     let mut held = Vec::new();
@@ -39,10 +46,15 @@ pub(super) async fn findings(client: &Client, cluster: &ClusterDescription) -> V
         );
     }
     if !held.is_empty() {
-        findings.push(format!(
-            "Partitions that wait for their bucket: {} ({}). `highwater topic describe` has the reason.",
-            held.len(),
-            some_of(&held)
+        findings.push(Condition::new(
+            "partitions-held",
+            Severity::Critical,
+            format!(
+                "Partitions that wait for their bucket: {} ({}).",
+                held.len(),
+                some_of(&held)
+            ),
+            "`highwater topic describe` has the reason.",
         ));
     }
     findings

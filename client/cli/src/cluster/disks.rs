@@ -5,6 +5,7 @@ use std::time::Duration;
 use highwater_balancer::{Disk, Report};
 use highwater_client::calls::{ClusterDescription, DescribeVolumes, Target};
 use highwater_client::driver::on_tokio::Client;
+use highwater_health::{Condition, Severity, names};
 
 use crate::output::size;
 
@@ -16,7 +17,7 @@ pub(super) async fn findings(
     client: &Client,
     cluster: &ClusterDescription,
     report: Option<&Report>,
-) -> Vec<String> {
+) -> Vec<Condition> {
     let mut findings = Vec::new();
     for node in cluster.brokers.iter().filter(|it| !it.fenced) {
         let disks = match report.and_then(|it| it.layout.disk_of(node.id)) {
@@ -24,12 +25,16 @@ pub(super) async fn findings(
             None => ask(client, node.id).await.unwrap_or_default(),
         };
         findings.extend(disks.iter().find(|it| it.is_full()).map(|disk| {
-            format!(
-                "The disk of node {} is full: {} of {} are free. Enlarge it, shorten a retention or move \
-                 partitions away; see HighwaterDiskFull in docs/runbooks.md.",
-                node.id,
-                size(disk.free_bytes),
-                size(disk.total_bytes)
+            let (free, total) = (size(disk.free_bytes), size(disk.total_bytes));
+            Condition::new(
+                names::DISK_FULL,
+                Severity::Critical,
+                format!(
+                    "The disk of node {} is full: {free} of {total} are free.",
+                    node.id
+                ),
+                "Enlarge it, shorten a retention or move partitions away; see HighwaterDiskFull in \
+                 docs/runbooks.md.",
             )
         }));
     }

@@ -1,16 +1,13 @@
 //! `highwater cluster can-stop`, `maintain` and `resume`: the steps of a rolling restart.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use highwater_balancer::NodeState;
-use highwater_client::calls::{
-    ConfigResource, DescribeCluster, DescribeConfigs, DescribeVoters, ElectPreferredLeaders, Target,
-};
+use highwater_client::calls::{DescribeCluster, ElectPreferredLeaders, Target};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
 use super::balancer::{self, required, set_mode};
+use super::survival;
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::some_of;
@@ -41,68 +38,71 @@ pub(crate) struct Stop {
     pub allow_unreplicated: bool,
 }
 
-async fn min_insync(client: &Client, topic: &str) -> Result<usize, CommandError> {
-    let call = DescribeConfigs {
-        resource: ConfigResource::Topic(topic.to_owned()),
-    };
-    let entry = client
-        .call(Target::Any, &call)
-        .await?
-        .into_iter()
-        .find(|it| it.name == "min.insync.replicas");
-    Ok(entry.and_then(|it| it.value?.parse().ok()).unwrap_or(1))
+#[derive(Debug, Args)]
+pub struct CanStopArguments {
+    #[command(flatten)]
+    common: Common,
+    /// ID of the node.
+    #[arg(required_unless_present = "rack", conflicts_with = "rack")]
+    node: Option<i32>,
+    /// Check for all nodes of this rack at once.
+    #[arg(long, value_name = "NAME")]
+    rack: Option<String>,
+    /// Wait until it is safe, instead of exiting with 1.
+    #[arg(long)]
+    wait: bool,
+    /// Accept an outage of partitions that need all their replicas, such as those with only one.
+    #[arg(long)]
+    allow_unreplicated: bool,
 }
 
-/// What would stop without the node. Another node in maintenance counts as down, because it soon may be.
-async fn objections(client: &Client, arguments: &Stop) -> Result<Vec<String>, CommandError> {
-    if client
-        .call(Target::Any, &DescribeCluster)
-        .await?
-        .controller_id
-        .is_none()
-    {
+/// What is to stop.
+#[derive(Clone, Copy, Debug)]
+enum Subject<'a> {
+    Node(i32),
+    Rack(&'a str),
+}
+
+/// What would stop without the subject. Another node in maintenance counts as down, because it soon may be.
+async fn objections(
+    client: &Client,
+    subject: Subject<'_>,
+    allow_unreplicated: bool,
+) -> Result<Vec<String>, CommandError> {
+    let cluster = client.call(Target::Any, &DescribeCluster).await?;
+    if cluster.controller_id.is_none() {
         return Ok(vec![
             "The cluster has no controller, so no other node could take over.".to_owned(),
         ]);
     }
-    let (layout, report) = (
-        Layout::fetch(client).await?,
-        balancer::report(client).await?.unwrap_or_default(),
-    );
-    layout.require_node(arguments.node)?;
-    let stays = |it: &i32| {
-        *it != arguments.node
-            && layout.is_up(*it)
-            && report.layout.state_of(*it) != Some(NodeState::Maintenance)
+    let layout = Layout::fetch(client).await?;
+    let report = balancer::report(client).await?.unwrap_or_default();
+    let stopping = match subject {
+        Subject::Node(node) => layout.require_node(node).map(|()| vec![node])?,
+        Subject::Rack(rack) => layout.require_rack(rack)?,
     };
-    let (voters, mut found) = (client.call(Target::Any, &DescribeVoters).await?, Vec::new());
-    let staying = voters.iter().filter(|it| stays(&it.0)).count();
-    if 2 * staying <= voters.len() {
-        found.push(format!(
-            "Only {staying} of {} metadata voters would be up and out of maintenance.",
-            voters.len().max(1)
-        ));
+    let resting = (report.layout.nodes.iter()).filter(|it| it.state == NodeState::Maintenance);
+    let absent = Vec::from_iter(resting.map(|it| it.id).chain(stopping.iter().copied()));
+
+    let (mut found, mut lagging, mut unreplicated) = (Vec::new(), Vec::new(), Vec::new());
+    for quorum in survival::quorums(client, &layout, |node| stopping.contains(&node)).await? {
+        let left = quorum.left_without(&absent);
+        match quorum.partition {
+            _ if left >= quorum.needed => {}
+            None => found.push(format!(
+                "Only {left} of {} metadata voters would be up and out of maintenance.",
+                quorum.members.len().max(1)
+            )),
+            Some(name) if quorum.needed < quorum.members.len() => lagging.push(name),
+            Some(name) => unreplicated.push(name),
+        }
     }
+
     if report.refills_left > 0 {
         found.push(format!(
             "Partitions that still lack a replaced replica: {}.",
             report.refills_left
         ));
-    }
-    let (mut minimums, mut lagging, mut unreplicated) = (BTreeMap::new(), Vec::new(), Vec::new());
-    for (topic, partition) in layout.served_by(arguments.node) {
-        if !minimums.contains_key(topic) {
-            minimums.insert(topic, min_insync(client, topic).await?);
-        }
-        let needed = partition.replicas.len().div_ceil(2).max(minimums[topic]);
-        if partition.in_sync.iter().filter(|it| stays(it)).count() < needed {
-            let list = if needed < partition.replicas.len() {
-                &mut lagging
-            } else {
-                &mut unreplicated
-            };
-            list.push(format!("{topic}-{}", partition.index));
-        }
     }
     if !lagging.is_empty() {
         found.push(format!(
@@ -110,7 +110,7 @@ async fn objections(client: &Client, arguments: &Stop) -> Result<Vec<String>, Co
             some_of(&lagging)
         ));
     }
-    if !unreplicated.is_empty() && !arguments.allow_unreplicated {
+    if !unreplicated.is_empty() && !allow_unreplicated {
         found.push(format!(
             "These need all their replicas: {}. Add one, or pass --allow-unreplicated.",
             some_of(&unreplicated)
@@ -119,11 +119,16 @@ async fn objections(client: &Client, arguments: &Stop) -> Result<Vec<String>, Co
     Ok(found)
 }
 
-async fn check(client: &Client, arguments: &Stop) -> Result<Vec<String>, CommandError> {
+async fn check(
+    client: &Client,
+    subject: Subject<'_>,
+    wait: bool,
+    allow_unreplicated: bool,
+) -> Result<Vec<String>, CommandError> {
     let mut waiting = Waiting::default();
     loop {
-        let found = objections(client, arguments).await?;
-        match found.first().filter(|_| arguments.wait) {
+        let found = objections(client, subject, allow_unreplicated).await?;
+        match found.first().filter(|_| wait) {
             Some(first) => waiting.on(client.now(), first).await,
             None => return Ok(found),
         }
@@ -131,23 +136,25 @@ async fn check(client: &Client, arguments: &Stop) -> Result<Vec<String>, Command
 }
 
 fn conclude(
-    arguments: &StopArguments,
+    common: &Common,
+    subject: Subject<'_>,
     objections: &[String],
     success: &str,
 ) -> Result<(), CommandError> {
-    let (node, is_safe) = (arguments.stop.node, objections.is_empty());
-    let text = match is_safe {
-        true => format!("Node {node} {success}.\n"),
-        false => format!(
-            "Do not stop node {node} now.\n{}",
-            String::from_iter(objections.iter().map(|it| line(it)))
-        ),
+    let is_safe = objections.is_empty();
+    let (key, title, value, name) = match subject {
+        Subject::Node(node) => ("node", "Node", json!(node), node.to_string()),
+        Subject::Rack(rack) => ("rack", "Rack", json!(rack), rack.to_owned()),
     };
-    let printed = print_either(
-        arguments.common.json,
-        &json!({ "node": node, "safe": is_safe, "objections": objections }),
-        &text,
-    );
+    let text = match is_safe {
+        true => line(&format!("{title} {name} {success}.")),
+        false => {
+            let objections = String::from_iter(objections.iter().map(|it| line(it)));
+            line(&format!("Do not stop {key} {name} now.")) + &objections
+        }
+    };
+    let document = json!({ key: value, "safe": is_safe, "objections": objections });
+    let printed = print_either(common.json, &document, &text);
     // A closed pipe must not turn a no into exit code 0.
     if is_safe {
         Ok(printed?)
@@ -156,13 +163,20 @@ fn conclude(
     }
 }
 
-pub(super) async fn can_stop(arguments: StopArguments) -> Result<(), CommandError> {
+pub(super) async fn can_stop(arguments: CanStopArguments) -> Result<(), CommandError> {
     let client = arguments.common.connect.connect().await?;
-    conclude(
-        &arguments,
-        &check(&client, &arguments.stop).await?,
-        "can be stopped",
+    let subject = match (&arguments.rack, arguments.node) {
+        (Some(rack), _) => Subject::Rack(rack),
+        (None, node) => Subject::Node(node.expect("clap requires one of the two")),
+    };
+    let found = check(
+        &client,
+        subject,
+        arguments.wait,
+        arguments.allow_unreplicated,
     )
+    .await?;
+    conclude(&arguments.common, subject, &found, "can be stopped")
 }
 
 pub(super) async fn maintain(arguments: StopArguments) -> Result<(), CommandError> {
@@ -172,7 +186,8 @@ pub(super) async fn maintain(arguments: StopArguments) -> Result<(), CommandErro
     );
     let found = enter(&client, &arguments.stop, Waiting::default()).await?;
     conclude(
-        &arguments,
+        &arguments.common,
+        Subject::Node(node),
         &found,
         &format!(
             "is in maintenance and can be stopped. Afterwards run `highwater cluster resume {node}`"
@@ -239,12 +254,18 @@ pub(crate) async fn enter(
     waiting: Waiting,
 ) -> Result<Vec<String>, CommandError> {
     let node = stop.node;
-    let mut found = check(client, stop).await?;
+    let mut found = check(
+        client,
+        Subject::Node(node),
+        stop.wait,
+        stop.allow_unreplicated,
+    )
+    .await?;
     if found.is_empty() {
         required(balancer::report(client).await?)?;
         set_mode(client, node, Some("maintenance")).await?;
         // Another operator may have done the same for another node meanwhile.
-        found = objections(client, stop).await?;
+        found = objections(client, Subject::Node(node), stop.allow_unreplicated).await?;
         if found.is_empty() {
             found.extend(await_transfer(client, node, waiting).await?);
         }

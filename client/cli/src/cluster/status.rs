@@ -1,102 +1,32 @@
 //! `highwater cluster status`: what somebody on call wants to know first.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use highwater_balancer::{INTERNAL_REPLICAS, NodeState};
+use highwater_balancer::{Healing, INTERNAL_REPLICAS, NodeState};
 use highwater_client::calls::{
     ClusterDescription, ConfigResource, DescribeCluster, DescribeConfigs, ElectionInDoubt,
-    FetchMetadata, ListElectionsInDoubt, ListReassignments, OngoingReassignment, Target,
+    FetchMetadata, ListElectionsInDoubt, ListReassignments, Target,
 };
 use highwater_client::driver::on_tokio::Client;
-use highwater_client::metadata::{MetadataAnswer, PartitionMetadata};
+use highwater_client::metadata::MetadataAnswer;
+use highwater_health::Severity::{Notice, Warning};
+use highwater_health::{Condition, Verdict, names};
 use highwater_security::authorizer::MODE_CONFLICT_KEY;
 use serde_json::{Value, json};
 
+use super::survival::{self, Survival};
 use crate::CommandError;
 use crate::confirmation::some_of;
-use crate::output::{BAD, GOOD, Lean, Table, WARNING, line};
-use crate::topic;
+use crate::health::{self, Replicas, moment};
+use crate::output::{BAD, GOOD, Lean, Table, WARNING, line, listed};
+use crate::partition::layout::Layout;
 use crate::watch::Report;
 
 /// The status is shown without the controller's part when that takes longer.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// What a node has of the partitions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Share {
-    leads: usize,
-    replicas: usize,
-    /// Replicas that are not in sync.
-    missing: usize,
-}
-
-/// The partitions with something missing, by name.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Health {
-    partitions: usize,
-    /// Without a leader, or without a majority of their replicas.
-    unavailable: Vec<String>,
-    /// Served by those that are there.
-    under_replicated: Vec<String>,
-    shares: BTreeMap<i32, Share>,
-}
-
-impl Health {
-    /// Replicas that are on their way are not missing.
-    fn of(metadata: &MetadataAnswer, moving: &[OngoingReassignment]) -> Health {
-        let mut health = Health::default();
-        for topic in &metadata.topics {
-            for partition in &topic.partitions {
-                let mut partition = partition.clone();
-                let mut moving = moving.iter();
-                let is_it = |it: &&OngoingReassignment| {
-                    it.topic == topic.name && it.partition == partition.index
-                };
-                if let Some(moving) = moving.find(is_it) {
-                    let there = &partition.in_sync;
-                    let is_new = |node: &i32| moving.adding.contains(node) && !there.contains(node);
-                    partition.replicas.retain(|node| !is_new(node));
-                }
-                health.add(&topic.name, &partition);
-            }
-        }
-        health
-    }
-
-    fn add(&mut self, topic: &str, partition: &PartitionMetadata) {
-        self.partitions += 1;
-        let name = || format!("{topic}-{}", partition.index);
-        if let Some(leader) = partition.leader {
-            self.shares.entry(leader).or_default().leads += 1;
-        }
-        match topic::Health::of(partition) {
-            topic::Health::Unavailable => self.unavailable.push(name()),
-            topic::Health::UnderReplicated => self.under_replicated.push(name()),
-            topic::Health::Ok | topic::Health::Damaged => {}
-        }
-        for node in &partition.replicas {
-            let share = self.shares.entry(*node).or_default();
-            share.replicas += 1;
-            share.missing += usize::from(!partition.in_sync.contains(node));
-        }
-    }
-
-    /// Whether some replicas of a node are not in sync.
-    fn misses_replicas_of(&self, node: i32) -> bool {
-        self.shares.get(&node).is_some_and(|it| it.missing > 0)
-    }
-}
-
-fn moment(ms: i64) -> String {
-    let moment = UNIX_EPOCH + Duration::from_millis(ms.unsigned_abs());
-    humantime::format_rfc3339_seconds(moment).to_string()
-}
-
-/// A moment as words behind a state.
-fn since(ms: i64) -> String {
-    format!(" since {}", moment(ms))
-}
+/// For the conditions of the nodes, and for the settings of all topics.
+const NODES_TIMEOUT: Duration = Duration::from_secs(5);
 
 async fn elections_in_doubt(client: &Client, cluster: &ClusterDescription) -> Vec<ElectionInDoubt> {
     if cluster.controller_id.is_none() {
@@ -134,62 +64,24 @@ fn describe_elections(elections: &[ElectionInDoubt]) -> (String, Vec<Value>) {
     (text, elections.iter().map(document).collect())
 }
 
-/// What is wrong, each with what to do.
-fn findings(cluster: &ClusterDescription, health: &Health) -> Vec<String> {
-    let mut findings = Vec::new();
-    if cluster.controller_id.is_none() {
-        findings.push(
-            "No active controller: a majority of the metadata voters is unreachable. Start the nodes \
-             that are down; until then topics cannot be changed and no leader is replaced."
-                .to_owned(),
-        );
-    }
-    for node in cluster.brokers.iter().filter(|node| node.fenced) {
-        findings.push(format!(
-            "Node {} ({}:{}) is down{}. Restart it; its replicas catch up automatically.",
-            node.id,
-            node.host,
-            node.port,
-            node.gone_since_ms.map(since).unwrap_or_default()
-        ));
-    }
-    if !health.unavailable.is_empty() {
-        findings.push(format!(
-            "Unavailable partitions: {} ({}). They need a majority of their replicas; if those are \
-             lost, see `highwater partition recover`.",
-            health.unavailable.len(),
-            some_of(&health.unavailable)
-        ));
-    }
-    for node in cluster.brokers.iter().filter(|node| !node.fenced) {
-        if health.misses_replicas_of(node.id) {
-            findings.push(format!(
-                "Node {} ({}:{}) is catching up: it lacks records that others have. Wait for it before you \
-                 stop another one.",
-                node.id, node.host, node.port
-            ));
-        }
-    }
-    if !health.under_replicated.is_empty() {
-        findings.push(format!(
-            "Under-replicated partitions: {} ({}).",
-            health.under_replicated.len(),
-            some_of(&health.under_replicated)
-        ));
-    }
-    findings
-}
-
 /// The balancer's report, if the controller sends one in time.
 async fn balancer(
     client: &Client,
     cluster: &ClusterDescription,
+    metadata: &MetadataAnswer,
 ) -> Option<highwater_balancer::Report> {
     cluster.controller_id?;
-    tokio::time::timeout(CONTROLLER_TIMEOUT, super::balancer::report(client))
-        .await
-        .ok()?
-        .ok()?
+    let report = tokio::time::timeout(CONTROLLER_TIMEOUT, super::balancer::report(client));
+    let mut report = report.await.ok()?.ok()??;
+
+    if let Some(healing) = &mut report.healing {
+        // The controller counts no partition that is being copied, but its lost replica is still needed.
+        let partitions = metadata.topics.iter().flat_map(|it| &it.partitions);
+        let is_lost = |node: &i32| healing.lost_nodes.contains(node);
+        let left = partitions.filter(|it| it.replicas.iter().any(is_lost));
+        healing.partitions_left = healing.partitions_left.max(left.count());
+    }
+    Some(report)
 }
 
 /// Rejected nodes, and replicas that no list of a partition shows as missing.
@@ -197,18 +89,17 @@ fn absences(
     cluster: &ClusterDescription,
     metadata: &MetadataAnswer,
     report: &highwater_balancer::Report,
-) -> Vec<String> {
-    let mut findings = Vec::from_iter(
-        report
-            .rejections
-            .iter()
-            .map(|why| format!("The controller rejects a node: {why}.")),
-    );
-    if report.refills_left > 0 {
-        findings.push(format!(
-            "Partitions that lack the replica of a replaced node: {}. They are refilled once its \
-             replacement runs.",
-            report.refills_left
+) -> Vec<Condition> {
+    let mut findings = Vec::from_iter(report.rejections.iter().map(|why| {
+        let cause = format!("The controller rejects a node: {why}.");
+        Condition::new(names::NODE_REJECTED, Warning, cause, "")
+    }));
+    if let left @ 1.. = report.refills_left {
+        findings.push(Condition::new(
+            names::REFILLS_LEFT,
+            Warning,
+            format!("Partitions that lack the replica of a replaced node: {left}."),
+            "They are refilled once its replacement runs.",
         ));
         return findings;
     }
@@ -223,10 +114,18 @@ fn absences(
         .filter(|it| it.name == "__consumer_offsets" && are_enough)
     {
         let least = topic.partitions.iter().map(|it| it.replicas.len()).min();
-        findings.extend(least.filter(|it| *it < INTERNAL_REPLICAS).map(|least| format!(
-            "{0} has only {least} of {INTERNAL_REPLICAS} replicas. The balancer adds the others; or run \
-             `highwater partition balance {0} --replication-factor {INTERNAL_REPLICAS}`.", topic.name
-        )));
+        let name = &topic.name;
+        findings.extend(least.filter(|it| *it < INTERNAL_REPLICAS).map(|least| {
+            Condition::new(
+                names::INTERNAL_REPLICAS,
+                Warning,
+                format!("{name} has only {least} of {INTERNAL_REPLICAS} replicas."),
+                format!(
+                    "The balancer adds the others; or run `highwater partition balance {name} \
+                     --replication-factor {INTERNAL_REPLICAS}`."
+                ),
+            )
+        }));
     }
     findings
 }
@@ -248,8 +147,30 @@ fn notes(report: &highwater_balancer::Report) -> String {
     resting
         .chain(super::balancer::space_notes(&report.layout))
         .chain([super::balancer::summary(report).0])
+        .chain(report.healing.as_ref().map(healing_note))
         .map(|it| line(&it))
         .collect()
+}
+
+fn healing_note(healing: &Healing) -> String {
+    let lost = listed(&healing.lost_nodes);
+    let delay = humantime::format_duration(Duration::from_millis(healing.delay_ms));
+    match (healing.lost_nodes.len(), healing.partitions_left) {
+        _ if !healing.is_on => {
+            "Healing is off; `highwater config set --all-brokers healing.mode=on` starts it."
+                .to_owned()
+        }
+        (0, _) => {
+            format!("Healing is on: the replicas of a node that is down for {delay} are rebuilt.")
+        }
+        (_, 0) => format!(
+            "Other nodes have taken over the replicas of node {lost}. Restart it, or run \
+             `highwater cluster remove` if it is gone for good."
+        ),
+        (_, left) => {
+            format!("Node {lost} is lost; partitions that healing has yet to rebuild: {left}.")
+        }
+    }
 }
 
 /// It does not change the exit code, because the rolling restart that resolves it waits for code 0.
@@ -263,6 +184,38 @@ async fn mode_conflict(client: &Client) -> Option<String> {
     settings.find(|it| it.name == MODE_CONFLICT_KEY)?.value
 }
 
+/// `None` without a controller, or if the user may not describe the voters and the topics' settings.
+async fn survival(
+    client: &Client,
+    cluster: &ClusterDescription,
+    layout: &Layout,
+) -> Option<Survival> {
+    cluster.controller_id?;
+    let quorums = tokio::time::timeout(NODES_TIMEOUT, survival::quorums(client, layout, |_| true));
+    let quorums = quorums.await.ok()?.ok()?;
+    let racks = (cluster.brokers.iter()).filter_map(|it| Some((it.id, it.rack.as_deref()?)));
+    Some(Survival::of(&quorums, &BTreeMap::from_iter(racks)))
+}
+
+/// Adds what this command finds out by itself, which works with nodes of earlier releases too.
+async fn add_own_checks(
+    client: &Client,
+    (cluster, metadata): (&ClusterDescription, &MetadataAnswer),
+    balancer: Option<&highwater_balancer::Report>,
+    verdict: &mut Verdict,
+) {
+    verdict.add(super::addresses::findings(client, cluster).await);
+    verdict.add(
+        balancer
+            .iter()
+            .flat_map(|it| absences(cluster, metadata, it)),
+    );
+    verdict.add(super::disks::findings(client, cluster, balancer).await);
+    verdict.add(super::bucket::findings(client, cluster).await);
+    let conflict = mode_conflict(client).await;
+    verdict.add(conflict.map(|text| Condition::new(names::MODE_CONFLICT, Notice, text, "")));
+}
+
 pub(crate) async fn look(client: &Client) -> Result<Report, CommandError> {
     let cluster = client.call(Target::Any, &DescribeCluster).await?;
     let metadata = client
@@ -271,64 +224,99 @@ pub(crate) async fn look(client: &Client) -> Result<Report, CommandError> {
     let moving = client.call(Target::Any, &ListReassignments).await;
     // Other brokers may not know the question.
     let moving = moving.unwrap_or_default();
-    let health = Health::of(&metadata, &moving);
-    let mut findings = findings(&cluster, &health);
-    findings.extend(super::addresses::findings(client, &cluster).await);
-    let balancer = balancer(client, &cluster).await;
-    findings.extend(
-        balancer
-            .iter()
-            .flat_map(|it| absences(&cluster, &metadata, it)),
-    );
-    findings.extend(super::disks::findings(client, &cluster, balancer.as_ref()).await);
-    findings.extend(super::bucket::findings(client, &cluster).await);
-    let conflict = mode_conflict(client).await;
-    let notes = String::from_iter(
-        conflict
-            .iter()
-            .map(|it| line(it))
-            .chain(balancer.as_ref().map(notes)),
-    );
-    let (table, nodes) = nodes(&cluster, &health);
+    let (replicas, moves) = (Replicas::of(&metadata, &moving), moving.len());
+
+    let mut verdict = health::verdict(client, &cluster, &replicas, NODES_TIMEOUT).await;
+    let balancer = balancer(client, &cluster, &metadata).await;
+    add_own_checks(
+        client,
+        (&cluster, &metadata),
+        balancer.as_ref(),
+        &mut verdict,
+    )
+    .await;
+    let layout = Layout::of(cluster.brokers.clone(), metadata.topics, moving);
+    let survival = survival(client, &cluster, &layout).await;
+    let voters = survival.as_ref().map(|it| &it.voters[..]);
+    let (table, nodes) = nodes(&cluster, &replicas, voters);
     let (doubts, elections) = describe_elections(&elections_in_doubt(client, &cluster).await);
+
+    let conditions = verdict.conditions();
+    let findings =
+        (conditions.iter()).filter(|it| it.is_fault() || it.name == names::MODE_CONFLICT);
     let document = json!({
         "cluster_id": cluster.cluster_id,
         "coordinator": cluster.controller_id,
         "nodes": nodes,
-        "partitions": health.partitions,
-        "unavailable": health.unavailable,
-        "under_replicated": health.under_replicated,
-        "moving": moving.len(),
-        "findings": Vec::from_iter(findings.iter().chain(&conflict)),
-        "balancer": balancer.map(|it| super::balancer::summary(&it).1),
+        "voters": voters,
+        "survives": survival.as_ref().map(Survival::document),
+        "partitions": replicas.partitions,
+        "unavailable": replicas.unavailable,
+        "under_replicated": replicas.under_replicated,
+        "moving": moves,
+        "healthy": verdict.is_healthy(),
+        "conditions": conditions,
+        "findings": Vec::from_iter(findings.map(Condition::text)),
+        "balancer": balancer.as_ref().map(|it| super::balancer::summary(it).1),
+        "healing": balancer.as_ref().and_then(|it| it.healing.as_ref()).map(healing_document),
         "elections_in_doubt": elections,
     });
-    let said = match findings.is_empty() {
-        true if health.partitions == 0 => "All nodes are up; there are no topics yet.\n".to_owned(),
-        true => format!(
-            "All {} partitions have a leader and all their replicas.\n",
-            health.partitions
-        ),
-        false => findings.iter().map(|finding| line(finding)).collect(),
-    };
-    let said = match moving.len() {
-        0 => said,
-        moving => format!(
-            "{said}Reassignments in progress: {moving} (`highwater partition moves` lists them).\n"
-        ),
-    };
-    let text = format!(
-        "Cluster {}\n{}\n{said}{notes}{doubts}",
+
+    let mut text = format!(
+        "Cluster {}\n{}\n",
         line(&cluster.cluster_id),
         table.render()
     );
+    text += &verdict_text(&verdict, replicas.partitions, !doubts.is_empty());
+    if moves > 0 {
+        text += &format!(
+            "Reassignments in progress: {moves} (`highwater partition moves` lists them).\n"
+        );
+    }
+    // A standalone node has no balancer, and nothing to say about failures.
+    if let Some(balancer) = &balancer {
+        let unknown = || "It is unknown which failures the cluster survives.".to_owned();
+        text += &line(&survival.as_ref().map_or_else(unknown, Survival::text));
+        text += &notes(balancer);
+    }
+    text += &doubts;
+
     let mut report = Report::new(document, text);
-    report.failure = (!findings.is_empty()).then_some(CommandError::Shown);
+    report.failure = (!verdict.is_healthy()).then_some(CommandError::Shown);
     Ok(report)
 }
 
+/// `lists_doubts`: a paragraph about elections in doubt follows, which says more than their condition.
+fn verdict_text(verdict: &Verdict, partitions: usize, lists_doubts: bool) -> String {
+    let mut text = match (verdict.is_healthy(), partitions) {
+        (false, _) => String::new(),
+        (true, 0) => "All nodes are up; there are no topics yet.\n".to_owned(),
+        (true, all) => format!("All {all} partitions have a leader and all their replicas.\n"),
+    };
+    let is_shown = |it: &&Condition| it.name != names::ELECTION_IN_DOUBT || !lists_doubts;
+    text.extend(
+        verdict
+            .conditions()
+            .iter()
+            .filter(is_shown)
+            .map(health::styled_line),
+    );
+    text
+}
+
+fn healing_document(healing: &Healing) -> Value {
+    json!({
+        "on": healing.is_on, "delay_ms": healing.delay_ms, "lost_nodes": healing.lost_nodes,
+        "held_back": healing.is_held_back, "partitions_left": healing.partitions_left,
+    })
+}
+
 /// A row for each node, and the same as JSON.
-fn nodes(cluster: &ClusterDescription, health: &Health) -> (Table, Vec<Value>) {
+fn nodes(
+    cluster: &ClusterDescription,
+    replicas: &Replicas,
+    voters: Option<&[i32]>,
+) -> (Table, Vec<Value>) {
     let mut table = Table::new(&[
         ("NODE", Lean::Right),
         ("ADDRESS", Lean::Left),
@@ -337,17 +325,20 @@ fn nodes(cluster: &ClusterDescription, health: &Health) -> (Table, Vec<Value>) {
         ("LEADS", Lean::Right),
         ("REPLICAS", Lean::Right),
         ("MISSING", Lean::Right),
+        ("VOTER", Lean::Left),
     ]);
     let mut nodes: Vec<Value> = Vec::new();
     for node in &cluster.brokers {
-        let share = health.shares.get(&node.id).copied().unwrap_or_default();
+        let share = replicas.shares.get(&node.id).copied().unwrap_or_default();
         // The JSON values are older than the labels, and are an interface.
         let (state, label, style) = match node.fenced {
             true => ("gone", "down", BAD),
-            false if health.misses_replicas_of(node.id) => ("catching up", "catching up", WARNING),
+            false if replicas.are_missing_on(node.id) => ("catching up", "catching up", WARNING),
             false if cluster.controller_id == Some(node.id) => ("coordinator", "controller", GOOD),
             false => ("there", "up", GOOD),
         };
+        // A standalone node has no voters.
+        let votes = (voters.filter(|it| !it.is_empty())).map(|it| it.contains(&node.id));
         table.row(vec![
             node.id.to_string(),
             format!("{}:{}", node.host, node.port),
@@ -356,6 +347,9 @@ fn nodes(cluster: &ClusterDescription, health: &Health) -> (Table, Vec<Value>) {
             share.leads.to_string(),
             share.replicas.to_string(),
             share.missing.to_string(),
+            votes
+                .map_or("-", |it| if it { "yes" } else { "no" })
+                .to_owned(),
         ]);
         table.highlight("STATE", style);
         nodes.push(json!({
@@ -368,68 +362,8 @@ fn nodes(cluster: &ClusterDescription, health: &Health) -> (Table, Vec<Value>) {
             "leads": share.leads,
             "replicas": share.replicas,
             "missing": share.missing,
+            "voter": votes,
         }));
     }
     (table, nodes)
-}
-
-#[cfg(test)]
-mod tests {
-    use highwater_client::calls::DescribedBroker;
-
-    use super::*;
-
-    fn partition(index: i32, leader: Option<i32>, in_sync: &[i32]) -> PartitionMetadata {
-        PartitionMetadata {
-            index,
-            leader,
-            leader_epoch: 1,
-            replicas: vec![1, 2, 3],
-            in_sync: in_sync.to_vec(),
-        }
-    }
-
-    fn broker(id: i32, fenced: bool) -> DescribedBroker {
-        DescribedBroker {
-            id,
-            host: "h".to_owned(),
-            port: 9092,
-            rack: None,
-            fenced,
-            gone_since_ms: fenced.then_some(1_797_942_000_000),
-        }
-    }
-
-    #[test]
-    fn what_is_missing_is_said_with_what_to_do() {
-        let mut health = Health::default();
-        health.add("a", &partition(0, Some(1), &[1, 2, 3]));
-        let mut cluster = ClusterDescription {
-            cluster_id: "c".to_owned(),
-            controller_id: Some(1),
-            brokers: vec![broker(1, false), broker(2, false)],
-        };
-        assert!(findings(&cluster, &health).is_empty());
-        health.add("a", &partition(1, Some(1), &[1, 3]));
-        health.add("a", &partition(2, None, &[3]));
-        health.add("a", &partition(3, Some(1), &[1]));
-        cluster.brokers[1] = broker(2, true);
-        cluster.controller_id = None;
-        let all = findings(&cluster, &health).join("\n");
-        for part in [
-            "No active controller",
-            "Node 2 (h:9092) is down since 2026-12-22T12:20:00Z. Restart it",
-            "Unavailable partitions: 2 (a-2, a-3)",
-            "Under-replicated partitions: 1 (a-1)",
-        ] {
-            assert!(all.contains(part), "{part}: {all}");
-        }
-        let catches_up = "Node 2 (h:9092) is catching up";
-        assert!(!all.contains(catches_up), "it is gone: {all}");
-        cluster.brokers[1].fenced = false;
-        let all = findings(&cluster, &health).join("\n");
-        assert!(all.contains(catches_up), "{all}");
-        let second = health.shares[&2];
-        assert_eq!((second.leads, second.replicas, second.missing), (0, 4, 3));
-    }
 }

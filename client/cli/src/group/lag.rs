@@ -168,7 +168,7 @@ impl Lags {
             Err(ClientError::Broker { .. }) => return Ok(Lag::default()),
             Err(error) => return Err(error.into()),
         };
-        let mut all = Lag::default();
+        let (mut all, mut is_partial) = (Lag::default(), false);
         for (at, standing) in partitions {
             if let Standing::Committed(offset) = standing {
                 let lag = self.at(client, &at, offset).await?;
@@ -179,7 +179,13 @@ impl Lags {
                     .reduce(i64::saturating_add);
                 all.ms = all.ms.max(lag.ms);
                 all.has_unread |= lag.has_unread;
+                is_partial |= lag.records.is_none() && self.unavailable.contains(&at);
             }
+        }
+
+        // The other partitions give a lower bound, but one of 0 would say that all is read.
+        if is_partial && !all.has_unread {
+            return Ok(Lag::default());
         }
         Ok(all)
     }

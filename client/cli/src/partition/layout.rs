@@ -1,6 +1,6 @@
 //! Where partitions are, and where those that are being reassigned will be.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_balancer::{Node, NodeState, Partition};
 use highwater_client::calls::{
@@ -39,7 +39,7 @@ impl Layout {
         Ok(Layout::of(brokers, metadata.topics, moving))
     }
 
-    fn of(
+    pub fn of(
         brokers: Vec<DescribedBroker>,
         topics: Vec<TopicMetadata>,
         moving: Vec<OngoingReassignment>,
@@ -127,9 +127,35 @@ impl Layout {
         self.brokers.iter().any(|it| it.id == node && !it.fenced)
     }
 
-    /// The partitions in which a node votes, by topic, without the replicas that a reassignment adds.
+    /// The nodes of a rack, whether up or down.
+    pub fn require_rack(&self, rack: &str) -> Result<Vec<i32>, CommandError> {
+        let inside = self
+            .brokers
+            .iter()
+            .filter(|it| it.rack.as_deref() == Some(rack));
+        let nodes = Vec::from_iter(inside.map(|it| it.id));
+        if !nodes.is_empty() {
+            return Ok(nodes);
+        }
+        let known = BTreeSet::from_iter(self.brokers.iter().filter_map(|it| it.rack.as_deref()));
+        Err(CommandError::Failed(match known.is_empty() {
+            true => format!("there is no rack {rack:?}; no node has the setting `rack`"),
+            false => format!(
+                "there is no rack {rack:?}; the racks are {}",
+                Vec::from_iter(known).join(", ")
+            ),
+        }))
+    }
+
+    /// The partitions in which a node votes.
     pub fn served_by(&self, node: i32) -> impl Iterator<Item = (&str, PartitionMetadata)> {
-        self.partitions.iter().filter_map(move |(name, partition)| {
+        self.served()
+            .filter(move |(_, it)| it.replicas.contains(&node))
+    }
+
+    /// All partitions by topic, without the replicas that a reassignment adds.
+    pub fn served(&self) -> impl Iterator<Item = (&str, PartitionMetadata)> {
+        self.partitions.iter().map(move |(name, partition)| {
             let mut partition = partition.clone();
             for nodes in [&mut partition.replicas, &mut partition.in_sync] {
                 nodes.retain(|it| {
@@ -138,10 +164,7 @@ impl Layout {
                         .is_none_or(|moving| !moving.adding.contains(it))
                 });
             }
-            partition
-                .replicas
-                .contains(&node)
-                .then_some((&name.0[..], partition))
+            (&name.0[..], partition)
         })
     }
 

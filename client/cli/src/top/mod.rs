@@ -118,7 +118,8 @@ async fn show(
 }
 
 fn text_of(view: &View) -> String {
-    let problems = view.problems.iter().map(|problem| line(problem));
+    let conditions = view.conditions.iter().map(crate::health::styled_line);
+    let problems = conditions.chain(view.problems.iter().map(|problem| line(problem)));
     let tables =
         Panel::ALL.map(|panel| format!("{}\n{}\n", panel.title(), panel.lines(view).join("\n")));
     problems.chain(tables).collect::<Vec<_>>().join("\n")

@@ -11,6 +11,7 @@ use highwater_client::calls::{
     FetchMetadata, ListReassignments, Target,
 };
 use highwater_client::driver::on_tokio::Client;
+use highwater_health::Verdict;
 use highwater_wire::OPS_LISTENER;
 
 use super::breakdown::{self, ReplicasView};
@@ -18,10 +19,13 @@ use super::endpoint::{self, Sample};
 use super::view::{History, NodeView, View};
 use crate::CommandError;
 use crate::group::{Lags, Listing, Summary};
+use crate::health::{self, Replicas};
 use crate::http::OpsClient;
 
 /// For each kind of question to brokers.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// Every node walks over its partitions for a verdict, so it is renewed less often than the figures.
+const VERDICT_MS: u64 = 5_000;
 /// Groups that are looked at, in name order; each costs requests.
 const GROUPS_MAX: usize = 200;
 /// With `advertise = "core"` a node is several brokers, whose ids are its own times this, plus the core.
@@ -37,7 +41,10 @@ pub(super) struct Sampler {
     histories: BTreeMap<i32, History>,
     lags: Lags,
     under_replicated: Vec<ReplicasView>,
+    replicas: Replicas,
     replicas_at_ns: u64,
+    verdict: Verdict,
+    verdict_at_ns: u64,
 }
 
 async fn in_time<T>(asked: impl Future<Output = Result<T, CommandError>>) -> Result<T, String> {
@@ -59,7 +66,10 @@ impl Sampler {
             histories: BTreeMap::new(),
             lags: Lags::default(),
             under_replicated: Vec::new(),
+            replicas: Replicas::default(),
             replicas_at_ns: 0,
+            verdict: Verdict::default(),
+            verdict_at_ns: 0,
         })
     }
 
@@ -77,6 +87,7 @@ impl Sampler {
             let replicas = in_time(self.check_replicas()).await;
             view.problems
                 .extend(replicas.err().map(|why| format!("replicas: {why}")));
+            self.check_health().await;
             let groups = in_time(self.groups(&mut view)).await;
             view.problems
                 .extend(groups.err().map(|why| format!("groups: {why}")));
@@ -99,6 +110,7 @@ impl Sampler {
         view.timestamp = client.now().wall_ms;
         view.add_up(&self.histories);
         view.break_down(&self.histories);
+        view.conditions = self.verdict.conditions().to_vec();
         view.under_replicated.clone_from(&self.under_replicated);
         view
     }
@@ -174,10 +186,22 @@ impl Sampler {
                 .await
                 .unwrap_or_default();
             self.under_replicated = breakdown::under_replicated(&metadata, &moving);
-            let partitions: usize = metadata.topics.iter().map(|it| it.partitions.len()).sum();
-            self.replicas_at_ns = self.client.now().plus_ms(partitions as u64 / 2);
+            let replicas = Replicas::of(&metadata, &moving);
+            self.replicas_at_ns = self.client.now().plus_ms(replicas.partitions as u64 / 2);
+            if std::mem::replace(&mut self.replicas, replicas) != self.replicas {
+                self.verdict_at_ns = 0;
+            }
         }
         Ok(())
+    }
+
+    async fn check_health(&mut self) {
+        if self.client.now().reached(self.verdict_at_ns) {
+            self.verdict =
+                health::verdict(&self.client, &self.cluster, &self.replicas, ANSWER_WITHIN).await;
+            let pause_ms = VERDICT_MS + self.replicas.partitions as u64 / 2;
+            self.verdict_at_ns = self.client.now().plus_ms(pause_ms);
+        }
     }
 
     async fn groups(&mut self, view: &mut View) -> Result<(), CommandError> {

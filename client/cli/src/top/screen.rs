@@ -158,16 +158,19 @@ impl Screen {
     pub fn draw(&mut self, frame: &mut Frame<'_>) {
         let short = self.view.under_replicated.len();
         let short = (short > 0).then(|| format!("under-replicated partitions: {short}; press 8"));
-        let problems = self
-            .view
-            .problems
-            .iter()
-            .chain(&short)
-            .take(PROBLEM_LINES_MAX)
-            .map(|problem| {
-                let line = Line::from(printable::line(problem)).bold();
-                if self.has_color { line.red() } else { line }
-            });
+        let faults = Vec::from_iter(self.view.conditions.iter().filter(|it| it.is_fault()));
+        let worst = faults.first().map(|worst| {
+            let (severity, text) = (worst.severity.name(), worst.text());
+            format!(
+                "{severity} (1 of {} in `cluster status`): {text}",
+                faults.len()
+            )
+        });
+        let others = self.view.problems.iter().chain(&short);
+        let problems = (worst.iter().chain(others.take(PROBLEM_LINES_MAX))).map(|problem| {
+            let line = Line::from(printable::line(problem)).bold();
+            if self.has_color { line.red() } else { line }
+        });
         let problems: Text<'_> = problems.collect();
         let rows = [
             Length(1),

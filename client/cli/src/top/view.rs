@@ -31,6 +31,8 @@ pub(super) struct View {
     pub timestamp: i64,
     /// What could not be found out, in sentences.
     pub problems: Vec<String>,
+    /// The verdict on the cluster's health, the worst first.
+    pub conditions: Vec<highwater_health::Condition>,
     pub nodes: Vec<NodeView>,
     pub produce: Vec<StageView>,
     pub slowest: Vec<SlowView>,

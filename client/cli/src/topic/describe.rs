@@ -157,11 +157,13 @@ async fn describe(
         table.row(partition.cells(client.now().wall_ms));
         table.highlight("HEALTH", partition.health.style());
     }
-    let records = counted(
-        partitions.iter().filter_map(Described::records).sum(),
-        "record",
-    );
-    let bytes = size(partitions.iter().filter_map(Described::size_bytes).sum());
+    // People delete empty topics, so a sum that lacks a partition must not look like the whole.
+    let records: Option<u64> = partitions.iter().map(Described::records).sum();
+    let records = records.map_or("an unknown number of records".to_owned(), |it| {
+        counted(it, "record")
+    });
+    let bytes: Option<u64> = partitions.iter().map(Described::size_bytes).sum();
+    let bytes = bytes.map_or("unknown size".to_owned(), size);
     let mut text = format!("Topic {name}, id {}, {records}, {bytes}\n", topic.id);
     let oldest = partitions.iter().filter_map(|it| it.oldest).min();
     if let Some((oldest, newest)) = oldest.zip(partitions.iter().filter_map(|it| it.newest).max()) {
@@ -225,7 +227,9 @@ async fn partitions_of<'a>(
         let damage = disk
             .filter(|disk| is_damaged(disk))
             .map(|_| Health::Damaged);
-        let health = Health::of(metadata).max(damage.unwrap_or(Health::Ok));
+        let failing = uploads.get(&index).and_then(|it| it.problem.as_ref());
+        let health = damage.or(failing.map(|_| Health::Degraded));
+        let health = Health::of(metadata).max(health.unwrap_or(Health::Ok));
         if !filter.keeps(health) {
             continue;
         }

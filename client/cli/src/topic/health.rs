@@ -3,6 +3,7 @@
 use clap::Args;
 use clap::builder::styling::Style;
 use highwater_client::metadata::{PartitionMetadata, TopicMetadata};
+use highwater_health::{Verdict, names};
 
 use crate::CommandError;
 use crate::output::{BAD, GOOD, WARNING};
@@ -11,6 +12,8 @@ use crate::output::{BAD, GOOD, WARNING};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Health {
     Ok,
+    /// A node reports a fault that names the topic, such as failing uploads.
+    Degraded,
     /// Served by the replicas that are there.
     UnderReplicated,
     /// Its leader's disk has lost something; metadata do not show that.
@@ -33,7 +36,7 @@ impl Health {
     }
 
     /// That of its worst partition.
-    pub fn of_topic(topic: &TopicMetadata) -> Health {
+    fn of_topic(topic: &TopicMetadata) -> Health {
         topic
             .partitions
             .iter()
@@ -42,9 +45,19 @@ impl Health {
             .unwrap_or(Health::Unavailable)
     }
 
+    /// That of its worst partition, or what the verdict says of it.
+    pub fn judged(topic: &TopicMetadata, verdict: &Verdict) -> Health {
+        let faults = verdict.faults_of(&topic.name).map(|it| match &it.name[..] {
+            names::CORRUPT => Health::Damaged,
+            _ => Health::Degraded,
+        });
+        faults.fold(Health::of_topic(topic), Health::max)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Health::Ok => "ok",
+            Health::Degraded => "degraded",
             Health::UnderReplicated => "under-replicated",
             Health::Damaged => "damaged",
             Health::Unavailable => "unavailable",
@@ -54,7 +67,7 @@ impl Health {
     pub fn style(self) -> Style {
         match self {
             Health::Ok => GOOD,
-            Health::UnderReplicated => WARNING,
+            Health::Degraded | Health::UnderReplicated => WARNING,
             Health::Damaged | Health::Unavailable => BAD,
         }
     }

@@ -8,19 +8,28 @@ pub(crate) mod tiers;
 
 use clap::{Args, Subcommand};
 use highwater_base::ErrorCode;
-use highwater_client::calls::{CreatePartitions, CreateTopic, FetchMetadata, OffsetSpec, Target};
+use highwater_client::calls::{
+    CreatePartitions, CreateTopic, DescribeCluster, FetchMetadata, ListReassignments, OffsetSpec,
+    Target,
+};
 use highwater_client::driver::on_tokio::Client;
+use highwater_client::metadata::MetadataAnswer;
+use highwater_health::Verdict;
 use serde_json::json;
 
 pub(crate) use self::health::Health;
 use self::health::HealthFilter;
 use crate::CommandError;
 use crate::arguments::{Common, key_value};
+use crate::health::Replicas;
 use crate::moment::Moment;
 use crate::names::{Names, Syntax};
 use crate::offsets::{all_offsets, chosen_partitions};
 use crate::output::{Lean, Table, counted, print_either};
 use crate::watch::{Report, Watched};
+
+/// `topic list` waits this long for the conditions of a node.
+const VERDICT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
@@ -184,16 +193,42 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), CommandError> {
     }
 }
 
+/// An empty one if the broker cannot describe its cluster.
+async fn verdict(client: &Client, metadata: &MetadataAnswer) -> Verdict {
+    let Ok(cluster) = client.call(Target::Any, &DescribeCluster).await else {
+        return Verdict::default();
+    };
+    // Only a replica that is not in sync can be on its way, and not every user may list reassignments.
+    let mut replicas = Replicas::of(metadata, &[]);
+    if !replicas.under_replicated.is_empty() && cluster.controller_id.is_some() {
+        let moving = tokio::time::timeout(
+            VERDICT_TIMEOUT,
+            client.call(Target::Any, &ListReassignments),
+        );
+        replicas = Replicas::of(
+            metadata,
+            &moving.await.ok().and_then(Result::ok).unwrap_or_default(),
+        );
+    }
+    crate::health::verdict(client, &cluster, &replicas, VERDICT_TIMEOUT).await
+}
+
 async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, CommandError> {
     let names = Names::parse(&arguments.names, arguments.syntax)?;
-    let mut topics = client
+    let metadata = client
         .call(Target::Any, &FetchMetadata { topics: None })
-        .await?
-        .topics;
+        .await?;
+    let verdict = verdict(client, &metadata).await;
+    // Scripts cut columns out of the table, so the conditions go to standard error.
+    for fault in verdict.faults() {
+        crate::output::complain(&format_args!("{}: {}", fault.severity.name(), fault.text()));
+    }
+
+    let mut topics = metadata.topics;
     topics.retain(|topic| {
         names.selects(&topic.name, topic.is_internal)
             && !(arguments.exclude_internal && topic.is_internal)
-            && arguments.filter.keeps(Health::of_topic(topic))
+            && arguments.filter.keeps(Health::judged(topic, &verdict))
     });
     topics.sort_by(|one, other| one.name.cmp(&other.name));
     let mut table = Table::new(&[
@@ -206,7 +241,7 @@ async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, Comm
     let mut rows = Vec::new();
     for topic in &topics {
         let replicas = topic.partitions.iter().map(|one| one.replicas.len());
-        let (replicas, health) = (replicas.max().unwrap_or(0), Health::of_topic(topic));
+        let (replicas, health) = (replicas.max().unwrap_or(0), Health::judged(topic, &verdict));
         table.row(vec![
             topic.name.clone(),
             topic.partitions.len().to_string(),
@@ -220,6 +255,7 @@ async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, Comm
             "partitions": topic.partitions.len(),
             "replication_factor": replicas,
             "health": health.name(),
+            "conditions": Vec::from_iter(verdict.faults_of(&topic.name)),
             "internal": topic.is_internal,
         }));
     }

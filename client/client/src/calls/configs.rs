@@ -137,6 +137,52 @@ impl Call for DescribeConfigs {
     }
 }
 
+/// One key of several topics.
+#[derive(Clone, Debug)]
+pub struct DescribeTopicKey {
+    pub key: String,
+    pub topics: Vec<String>,
+}
+
+impl Call for DescribeTopicKey {
+    const API: ApiKey = ApiKey::DescribeConfigs;
+    /// The topics with their values. Those that do not exist, or lack the key, are left out.
+    type Answer = Vec<(String, String)>;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        let keys = [self.key.as_str()];
+        let resources = Vec::from_iter(self.topics.iter().map(|topic| DescribeConfigsResource {
+            resource_type: ConfigResource::Topic(String::new()).type_code(),
+            resource_name: topic,
+            configuration_keys: Some(Array::from(&keys)),
+        }));
+        DescribeConfigsRequest {
+            resources: Array::from(&resources),
+            ..Default::default()
+        }
+        .encode(version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
+        let mut values = Vec::new();
+        for result in DescribeConfigsResponse::parse(version, body)?
+            .results
+            .iter()
+        {
+            if result.error_code == highwater_base::ErrorCode::UnknownTopicOrPartition.code() {
+                continue;
+            }
+            let subject = ConfigResource::Topic(result.resource_name.to_owned()).subject();
+            ClientError::check(&subject, result.error_code, result.error_message)?;
+
+            let entry = result.configs.iter().find(|it| it.name == self.key);
+            let value = entry.and_then(|it| it.value);
+            values.extend(value.map(|it| (result.resource_name.to_owned(), it.to_owned())));
+        }
+        Ok(values)
+    }
+}
+
 /// What happens to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigOperation {

@@ -17,6 +17,7 @@ mod group_admin;
 mod group_membership;
 mod group_offsets;
 mod group_standing;
+mod health;
 mod log_dirs;
 mod metadata;
 mod offsets;
@@ -51,7 +52,7 @@ pub use cluster::{
 pub use compaction::{Compact, CompactionState, DescribeCompaction};
 pub use configs::{
     AlterConfig, AlterConfigs, AlterGroupConfigs, ConfigEntry, ConfigOperation, ConfigResource,
-    ConfigSource, DescribeConfigs, DescribeGroupConfigs,
+    ConfigSource, DescribeConfigs, DescribeGroupConfigs, DescribeTopicKey,
 };
 pub use consumer_groups::{ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroup};
 pub use features::{DescribeFeatures, Feature, UpgradeFeature};
@@ -66,6 +67,7 @@ pub use group_offsets::{
     CommittedOffset, GENERATION_NONE, OffsetCommit, OffsetDelete, OffsetFetch, PartitionResults,
 };
 pub use group_standing::{FetchStanding, GroupStanding, Standing};
+pub use health::{DescribeHealth, NodeCondition, NodeHealth};
 pub use log_dirs::{
     DescribeDisks, DescribeLogDirs, DescribeVolumes, LogDirectory, PartitionOnDisk,
 };
