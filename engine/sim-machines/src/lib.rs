@@ -18,4 +18,4 @@ mod machines;
 pub mod network;
 pub mod queue;
 
-pub use machines::{Machines, Place, last_turn};
+pub use machines::{Machines, Place, Usage, last_turn};

@@ -137,4 +137,7 @@ counts! {
     site_switches: "switches between mirrored sites",
     recreated_sources: "recreated sources of mirrors",
     unclean_elections: "unclean elections",
+    failed_racks: "failed racks",
+    healed_nodes: "healed nodes",
+    long_maintenances: "long maintenances",
 }

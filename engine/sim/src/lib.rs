@@ -1,4 +1,4 @@
-//! The simulated world: one, three or five nodes made of production shards, their disks, the network and
+//! The simulated world: nodes made of production shards, their disks, the network and
 //! clients, on one thread in virtual time.
 //!
 //! Every event is drawn from one seed, so a run repeats exactly. Faults happen while clients work. Then the

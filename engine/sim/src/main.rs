@@ -16,12 +16,15 @@ use highwater_sim::counts::Counts;
 use highwater_sim::parallel::run_all;
 use highwater_sim::plan::{Kind, Plan, Profile, Situation};
 use highwater_sim::shrink::shrink;
-use highwater_sim::world::run;
+use highwater_sim::world::{run, scale};
 use tracing_subscriber::fmt::format::Writer;
 
 /// In so many seeds of the profile `mixed` everything happens that can.
 const SEEDS_OF_ALL_KINDS: u64 = 1_000;
-const OF_OTHER_PROFILES: [&str; 11] = [
+const OF_OTHER_PROFILES: [&str; 14] = [
+    "failed racks",
+    "healed nodes",
+    "long maintenances",
     "admissions",
     "returned disks",
     "automatic moves",
@@ -34,6 +37,7 @@ const OF_OTHER_PROFILES: [&str; 11] = [
     "accepted losses",
     "unclean elections",
 ];
+const SCALE_PARTITIONS_PER_NODE: i32 = 1_000;
 /// Runs that have failed once, each with its cause.
 const KEPT_SEEDS: &str = include_str!("../kept-seeds.txt");
 
@@ -69,6 +73,10 @@ struct Arguments {
     /// Runs only those seeds that play this directed situation.
     #[arg(long)]
     situation: Option<Situation>,
+    /// Instead of seeds, runs one cluster of so many nodes with 1,000 partitions for each. Prints what the
+    /// controller does at rest, and when a node and a rack fail.
+    #[arg(long, value_name = "NODES", value_parser = clap::value_parser!(u8).range(6..=200))]
+    scale: Option<u8>,
     /// Prints faults, the responses that raw clients get, and what nodes log.
     #[arg(long)]
     trace: bool,
@@ -161,6 +169,14 @@ fn main() -> ExitCode {
             .with_target(false)
             .init();
     }
+    if let Some(nodes) = arguments.scale {
+        print!(
+            "{}",
+            scale::run(nodes.into(), SCALE_PARTITIONS_PER_NODE, arguments.trace)
+        );
+        return ExitCode::SUCCESS;
+    }
+
     let mut plans: Vec<Plan> = arguments.plans().collect();
     if plans.len() > 1 {
         plans.splice(0..0, kept_plans(arguments.profile));
@@ -190,7 +206,7 @@ fn main() -> ExitCode {
     let (runs, seconds) = (plans.len(), started.elapsed().as_secs_f64());
     println!("{runs} runs in {seconds:.1} s: {counts}");
     let untried = match arguments.has_all_kinds() && failed.is_empty() {
-        // Only the profiles `compaction`, `endurance`, `formation` and `transactions` have these.
+        // Only the profiles `compaction`, `endurance`, `formation`, `racks` and `transactions` have these.
         true => Vec::from_iter(counts.missing().into_iter().filter(|it| {
             !it.contains("generations")
                 && !it.contains("transaction")

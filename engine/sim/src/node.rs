@@ -43,6 +43,9 @@ pub struct Node {
     /// The machine that it runs on. That is another one only for a copy, or a node of a second site.
     pub host: usize,
     config: NodeConfig,
+    rack: String,
+    /// Whether its metadata and its logs are handled in slices of the usual sizes, instead of tiny ones.
+    has_usual_slices: bool,
     device: (Barrier, Device),
     /// The most cores that its next process has.
     pub cores_max: u64,
@@ -74,11 +77,6 @@ pub fn id_of(machine: usize) -> NodeId {
 /// The inverse of [`id_of`].
 pub fn machine_of(id: i32) -> usize {
     id as usize - 1
-}
-
-/// Every node is in a rack of its own.
-pub fn rack_of(machine: usize) -> String {
-    format!("rack-{machine}")
 }
 
 /// So little memory and such small segments that everything wraps around soon.
@@ -114,7 +112,7 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
             ("balancer_bytes_per_second", "1MB"),
         ]),
         // The directed situations choose the leaders and replicas themselves.
-        false => sets.push(("balancer_mode", "off")),
+        false => sets.extend([("balancer_mode", "off"), ("healing_mode", "off")]),
     }
     if shape.endurance.is_some() {
         sets.extend(
@@ -134,9 +132,16 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
         sets.push(("topic.retention.ms", SHORT_RETENTION_MS));
     }
     let sets = sets.iter().map(|it| (it.0.to_owned(), it.1.to_owned()));
-    let config =
+    let mut config =
         NodeConfig::load(None, [], &sets.collect::<Vec<_>>()).expect("the settings are valid");
-    let config = crate::bucket::configure(config, shape);
+    if let Some(racks) = &shape.racks {
+        config.healing_delay_ms = racks.healing_delay_ms;
+    }
+    with_compaction(crate::bucket::configure(config, shape), shape)
+}
+
+/// Runs that compact a topic do so often, and with a small map.
+fn with_compaction(config: NodeConfig, shape: &Shape) -> NodeConfig {
     match &shape.compacted {
         Some(compacted) => NodeConfig {
             compaction_map_bytes: compacted.map_bytes,
@@ -178,6 +183,8 @@ impl Node {
             machine,
             host: machine,
             config: config(machine, shape),
+            rack: shape.rack_of(machine),
+            has_usual_slices: shape.is_large,
             device: pick(prng, &devices),
             cores_max: shape.cores_max(),
             volume: shape.endurance.map(|_| Volume {
@@ -322,7 +329,11 @@ impl Node {
                 let (first, second) = (prng.next_u64(), prng.next_u64());
                 [first, second, Prng::new(second).next_u64()]
             },
-            metadata_records_max: [3, METADATA_RECORDS_MAX][self.machine % 2],
+            metadata_records_max: if self.has_usual_slices {
+                METADATA_RECORDS_MAX
+            } else {
+                [3, METADATA_RECORDS_MAX][self.machine % 2]
+            },
             cluster: self.cluster_start(disk, &mut superblock)?,
         };
         let records = RefCell::new(LoggedMetadata::default());
@@ -366,13 +377,17 @@ impl Node {
         );
         Ok(Some(ClusterStart {
             address: Network::address(self.host),
-            rack: Some(rack_of(self.machine)),
+            rack: Some(self.rack.clone()),
             disk: superblock.disk_id,
             starts: superblock.sequence,
             state: recover_state(disk, superblock, &founder_addresses(&founders))?,
             founders,
             ready_line: String::new(),
-            logs_per_turn: [1024, 2, 1][self.machine % 3],
+            logs_per_turn: if self.has_usual_slices {
+                1024
+            } else {
+                [1024, 2, 1][self.machine % 3]
+            },
         }))
     }
 }

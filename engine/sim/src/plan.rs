@@ -36,6 +36,8 @@ pub enum Profile {
     /// An operator drops uploaded records by mistake, starts old copies of nodes and of the bucket, and
     /// restores beside a living owner.
     Archive,
+    /// Nodes in three racks. Racks fail, nodes die and return, and the controller heals.
+    Racks,
 }
 
 /// Faults, situations and clients that a run can do without.

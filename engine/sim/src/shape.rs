@@ -172,6 +172,41 @@ impl Endurance {
     }
 }
 
+/// Where the nodes stand in a run of the profile `racks`.
+#[derive(Clone, Debug)]
+pub struct Racks {
+    /// By machine: 0, 1 or 2.
+    pub of_nodes: Vec<usize>,
+    /// `leader.racks` of the topic.
+    pub preferred: Vec<usize>,
+    pub healing_delay_ms: u64,
+}
+
+impl Racks {
+    /// Each of three racks has a node. Often all seeds share one.
+    fn draw(nodes: usize, prng: &mut Prng) -> Racks {
+        let seeds_share_rack = nodes >= 5 && prng.chance(1, 2);
+        let of_nodes = loop {
+            let rack = |node| {
+                if node < 3 && seeds_share_rack {
+                    0
+                } else {
+                    prng.below(3) as usize
+                }
+            };
+            let drawn = Vec::from_iter((0..nodes).map(rack));
+            if (0..3).all(|rack| drawn.contains(&rack)) {
+                break drawn;
+            }
+        };
+        Racks {
+            of_nodes,
+            preferred: pick(prng, &[vec![], vec![], vec![1], vec![2, 0]]),
+            healing_delay_ms: pick(prng, &[1_000, 1_000, 2_000]),
+        }
+    }
+}
+
 /// See the module.
 #[derive(Clone, Debug)]
 pub struct Shape {
@@ -207,6 +242,14 @@ pub struct Shape {
     pub transactions: Option<Transactional>,
     pub endurance: Option<Endurance>,
     pub tiered: Option<Tiered>,
+    /// Without this, every node is a rack of its own.
+    pub racks: Option<Racks>,
+    /// The cluster is so large that only its metadata is checked. See `world/scale`.
+    pub is_large: bool,
+}
+
+pub fn rack_name(number: usize) -> String {
+    format!("rack-{number}")
 }
 
 /// One of the items, each as likely as any other.
@@ -237,6 +280,9 @@ impl Shape {
             if shape.disk_fate == DiskFate::Corrupted && prng.chance(2, 3) {
                 shape.disk_fate = DiskFate::Lost;
             }
+        }
+        if plan.profile == Profile::Racks && shape.nodes > 1 {
+            return shape.for_racks(prng);
         }
         if plan.profile == Profile::Endurance {
             return Shape {
@@ -296,6 +342,25 @@ impl Shape {
         shape
     }
 
+    fn for_racks(mut self, prng: &mut Prng) -> Shape {
+        // A mover would pin partitions in one rack.
+        self.clients.retain(|kind| *kind != Kind::Movers);
+        Shape {
+            racks: Some(Racks::draw(self.nodes, prng)),
+            has_seeds: true,
+            founders: 3,
+            datagrams: Datagrams::Arrive,
+            replication_factor: 3,
+            partitions: 1 + prng.below(6) as i32,
+            pace_ms: 200,
+            faults_ms: self.faults_ms.min(2_500),
+            gap_ms: self.gap_ms.max(60),
+            scrubs: false,
+            disk_fate: DiskFate::Intact,
+            ..self
+        }
+    }
+
     fn for_archive(self, prng: &mut Prng) -> Shape {
         Shape {
             spares: 1,
@@ -323,14 +388,7 @@ impl Shape {
 
     fn draw_common(plan: &Plan, prng: &mut Prng) -> Shape {
         let profile = plan.profile;
-        let nodes = match profile {
-            Profile::Reconfiguration => pick(prng, &[3, 3, 3, 3, 3, 5]),
-            Profile::Endurance => pick(prng, &[1, 1, 3, 3, 4]),
-            Profile::Archive => pick(prng, &[1, 1, 3]),
-            Profile::Formation => pick(prng, &[3, 3, 4, 4, 5]),
-            _ => pick(prng, &[1, 1, 3, 3, 3, 3, 3, 3, 3, 5]),
-        };
-        let nodes = plan.nodes.unwrap_or(nodes);
+        let nodes = plan.nodes.unwrap_or(draw_nodes(profile, prng));
         let situation = draw_situation(profile, prng).filter(|_| nodes > 1);
         let corrupts = situation.is_some_and(Situation::corrupts);
         let factor = match pick(prng, &[1, 2, 3, 3, 3, 3, 3, 5]) {
@@ -388,6 +446,8 @@ impl Shape {
             transactions: None,
             endurance: None,
             tiered: None,
+            racks: None,
+            is_large: false,
         }
     }
 
@@ -400,9 +460,20 @@ impl Shape {
     pub fn cores_max(&self) -> u64 {
         match self.endurance {
             _ if self.is_standalone() => 4,
+            _ if self.is_large => 1,
             Some(_) => 2,
+            None if self.racks.is_some() => 2,
             None => 3,
         }
+    }
+
+    /// The name of a machine's rack.
+    pub fn rack_of(&self, machine: usize) -> String {
+        rack_name(
+            self.racks
+                .as_ref()
+                .map_or(machine, |it| it.of_nodes[machine]),
+        )
     }
 
     pub fn is_standalone(&self) -> bool {
@@ -415,6 +486,17 @@ fn draw_disk_fate(is_redundant: bool, situation: Option<Situation>, prng: &mut P
         _ if !is_redundant || situation.is_some_and(Situation::loses_disks) => DiskFate::Intact,
         true if situation.is_none() => DiskFate::Lost,
         _ => DiskFate::Corrupted,
+    }
+}
+
+fn draw_nodes(profile: Profile, prng: &mut Prng) -> usize {
+    match profile {
+        Profile::Reconfiguration => pick(prng, &[3, 3, 3, 3, 3, 5]),
+        Profile::Endurance => pick(prng, &[1, 1, 3, 3, 4]),
+        Profile::Archive => pick(prng, &[1, 1, 3]),
+        Profile::Formation => pick(prng, &[3, 3, 4, 4, 5]),
+        Profile::Racks => pick(prng, &[4, 4, 5, 5, 6, 7]),
+        _ => pick(prng, &[1, 1, 3, 3, 3, 3, 3, 3, 3, 5]),
     }
 }
 
@@ -465,7 +547,11 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
                 CorruptLeader,
             ],
         ),
-        Profile::Formation | Profile::Endurance | Profile::Mirrors | Profile::Archive => {
+        Profile::Formation
+        | Profile::Endurance
+        | Profile::Mirrors
+        | Profile::Archive
+        | Profile::Racks => {
             return None;
         }
         Profile::Reconfiguration | Profile::Clocks => (15, &[PausedFollowers, ResetReplica]),

@@ -10,6 +10,8 @@
 //! | `backups` | such sequences with backups and `cluster recover` |
 //! | `transactions` | disturbed calls, and the state of transactions against a replay of the logs |
 //! | `formation` | nodes with seeds: founding, joining, replacement, and the balance in the end |
+//! | `racks` | failed racks, and nodes that are lost, healed and back |
+//! | `scale` | a large cluster, and what its controller does |
 //! | `generations` | checks of a compacted topic's files |
 //! | `endurance` | runs whose load never stops, with their own clients and checks |
 //! | `tiering` | the jobs of the bucket, its checks, and a restore from it |
@@ -29,6 +31,8 @@ mod faults;
 mod formation;
 mod generations;
 mod mirrors;
+mod racks;
+pub mod scale;
 #[cfg(test)]
 mod scenarios;
 mod situations;
@@ -36,7 +40,7 @@ mod tiering;
 mod transactions;
 
 use std::cell::{RefCell, RefMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
@@ -120,6 +124,8 @@ struct World {
     replaced: Option<(usize, bool)>,
     /// The node that an operator is stopping: the service manager does not start it again.
     kept_down: Option<usize>,
+    /// Nodes that nothing starts, until they leave this set.
+    dead: BTreeSet<usize>,
     sightings: generations::Sightings,
     formation: formation::Formation,
     calls: transactions::CallsInFlight,
@@ -171,6 +177,9 @@ fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
     } else if world.shape.disk_fate == DiskFate::Lost && plan.has(Kind::LostDisks) {
         world.lose_disk(&mut detail);
     }
+    if world.shape.racks.is_some() && plan.has(Kind::Situation) {
+        world.play_with_racks(&mut detail);
+    }
     world.fail_for(faults_ms / 2);
     world.tiers.copy = Some(world.scene.borrow().bucket.clone());
     let totals = world.end();
@@ -210,6 +219,7 @@ impl World {
             corrupted: None,
             replaced: None,
             kept_down: None,
+            dead: BTreeSet::new(),
             sightings: generations::Sightings::default(),
             formation: formation::Formation::default(),
             calls: Default::default(),
@@ -283,7 +293,10 @@ impl World {
     }
 
     fn start_until(&mut self, node: usize, power_loss: Option<(usize, Fate)>) {
-        if self.machines.is_running(node) || self.replaced == Some((node, true)) {
+        if self.machines.is_running(node)
+            || self.replaced == Some((node, true))
+            || self.dead.contains(&node)
+        {
             return;
         }
         if self.shape.has_seeds && self.nodes[node].admission.is_none() {
@@ -414,6 +427,9 @@ impl World {
             self.trace_hash = (self.trace_hash ^ word).wrapping_mul(0x0100_0000_01b3);
         }
         self.turns += 1;
+        if self.shape.is_large {
+            return;
+        }
         self.watch_generations(place);
         self.audit_fetches(place);
         if self.shape.tiered.is_some() {

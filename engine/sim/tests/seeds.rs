@@ -159,3 +159,28 @@ fn guarantees_hold_with_an_erring_operator() {
     assert!(counts.old_copies > 0 && counts.old_buckets > 0 && counts.claims > 0);
     assert!(counts.recoveries > 0 && counts.unclean_elections > 0 && counts.accepted_losses > 0);
 }
+
+#[test]
+fn guarantees_hold_with_racks() {
+    let plan = |seed| Plan {
+        profile: Profile::Racks,
+        ..Plan::of(seed)
+    };
+    let counts = counts_of(&Vec::from_iter((26..42).map(plan)));
+    assert!(counts.failed_racks > 0 && counts.healed_nodes > 0 && counts.long_maintenances > 0);
+}
+
+#[test]
+fn the_work_of_the_controller_grows_no_faster_than_the_nodes() {
+    let [small, large] = [9, 27].map(|nodes| highwater_sim::world::scale::run(nodes, 20, false));
+    // Three times the nodes may cost three times as much. The square would be nine.
+    for (phase, few, many) in [
+        ("at rest", small.rest, large.rest),
+        ("in a failover", small.node_failure, large.node_failure),
+    ] {
+        assert!(
+            many.usage.sends <= 5 * few.usage.sends && many.usage.work <= 5 * few.usage.work,
+            "{phase}:\n{small}{large}"
+        );
+    }
+}

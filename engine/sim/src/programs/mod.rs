@@ -17,7 +17,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_base::prng::Prng;
-use highwater_client::calls::{CreateTopic, OffsetSpec, Target};
+use highwater_client::calls::{
+    AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, CreateTopic, OffsetSpec, Target,
+};
 use highwater_client::consumer::{ConsumerSettings, Start};
 use highwater_client::driver::any_runtime::{Client, ConsumerHandle, ProducerHandle};
 use highwater_client::driver::{ClientSettings, Runtime};
@@ -30,6 +32,7 @@ use crate::client::{TOPIC, new_topic};
 use crate::lan::Lan;
 use crate::node::machine_of;
 use crate::scene::Shared;
+use crate::shape::rack_name;
 
 /// A topic that is created while a voter is down.
 const LATE_TOPIC: &str = "created-later";
@@ -122,6 +125,12 @@ pub async fn create_topic(scene: Shared) {
     let retention = shape.retention_ms.map(|ms| ms.to_string());
     let retention = retention.map(|ms| ("retention.ms".to_owned(), ms));
     create.configs.extend(retention);
+    if let Some(racks) = &shape.racks {
+        let names = Vec::from_iter(racks.preferred.iter().copied().map(rack_name));
+        create
+            .configs
+            .push(("leader.racks".to_owned(), names.join(",")));
+    }
     if let Some(compacted) = &shape.compacted {
         let retention_ms = compacted.delete_retention_ms.to_string();
         let own = [
@@ -134,6 +143,33 @@ pub async fn create_topic(scene: Shared) {
             .extend(settings.map(|it| (it.0.to_owned(), it.1.to_owned())));
     }
     make_topic(&scene, &connect(&scene).await, &create).await;
+}
+
+/// Creates so many further topics, which no client uses.
+pub async fn create_idle_topics(scene: Shared, topics: usize, partitions: i32) {
+    let client = connect(&scene).await;
+    for number in 0..topics {
+        let create = new_topic(&scene.borrow(), &format!("idle-{number}"), partitions);
+        let created = client.call(Target::Controller, &create).await;
+        created.expect("nothing fails meanwhile");
+    }
+}
+
+/// Sets the `node.mode` of a node.
+pub async fn set_node_mode(scene: Shared, node: i32, mode: &'static str) {
+    let call = AlterConfigs {
+        resource: ConfigResource::Broker(node),
+        changes: vec![AlterConfig {
+            name: highwater_wire::NODE_MODE.to_owned(),
+            operation: ConfigOperation::Set(mode.to_owned()),
+        }],
+        validate_only: false,
+    };
+    let client = connect(&scene).await;
+    patiently("setting a mode", async || {
+        client.call(Target::Any, &call).await
+    })
+    .await;
 }
 
 /// Creates [`LATE_TOPIC`] and sends a few records to it, which have to be there when the faults are over.

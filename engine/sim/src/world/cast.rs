@@ -15,7 +15,6 @@ use crate::client::reader::Follower;
 use crate::client::recycler::Recycler;
 use crate::client::{Client, Role};
 use crate::lan::Lan;
-use crate::node::rack_of;
 use crate::plan::Kind;
 use crate::programs::{self, compactor, deleter, mover};
 use crate::scene::Shared;
@@ -49,7 +48,7 @@ impl World {
             Kind::StockProducers => self.add_role("stock producer", StockProducer::default(), own),
             Kind::Consumers if is_program => {
                 let machine = prng.below(self.shape.nodes as u64 + 1) as usize;
-                let rack = (machine < self.shape.nodes).then(|| rack_of(machine));
+                let rack = (machine < self.shape.nodes).then(|| self.shape.rack_of(machine));
                 self.add_program("consumer", |it| programs::consume(it, rack));
             }
             Kind::Consumers => self.add_role("raw consumer", Follower::new(&mut prng), own),

@@ -60,6 +60,7 @@ impl World {
             | Profile::Transactions
             | Profile::Mirrors
             | Profile::Archive
+            | Profile::Racks
             | Profile::Formation => 0,
             Profile::Disks | Profile::Endurance => 1,
             Profile::Clocks => 2,

@@ -159,6 +159,10 @@ impl World {
         self.settle("the cluster is balanced", |world| report(world).is_some());
         let report = report(self).expect("it was there just now");
         self.counts().automatic_moves += report.moves_started;
+        // Racks of different sizes get different shares.
+        if self.shape.racks.is_some() {
+            return self.settle_racks();
+        }
         let (_, partitions) = report
             .layout
             .topics

@@ -12,7 +12,7 @@ use highwater_sim_machines::Place;
 use highwater_store::{LogId, Store};
 
 use super::{MS, World};
-use crate::node::{machine_of, rack_of};
+use crate::node::machine_of;
 use crate::programs::transactional::{Habit, audit, pay, process, watch};
 use crate::programs::{cuts, workers};
 
@@ -24,7 +24,9 @@ impl World {
         if self.shape.transactions.is_none() {
             return;
         }
-        let rack = rack_of(prng.below(self.shape.nodes as u64) as usize);
+        let rack = self
+            .shape
+            .rack_of(prng.below(self.shape.nodes as u64) as usize);
         let mut own = || Prng::new(prng.next_u64());
         for habit in [Habit::Reliable, Habit::Erratic, Habit::Erratic] {
             self.add_program("payer", |it| pay(it, habit, own()));
