@@ -49,7 +49,7 @@ HOLDING: dict[str, list[Behaviour]] = {
 # These only read. `unread_large_responses` has some whose responses far exceed their requests.
 READING = """
     ApiVersions ConsumerGroupDescribe DescribeAcls DescribeClientQuotas DescribeCluster
-    DescribeConfigs DescribeGroups DescribeLogDirs DescribeProducers DescribeQuorum
+    DescribeConfigs DescribeGroups DescribeHealth DescribeLogDirs DescribeProducers DescribeQuorum
     DescribeShareGroupOffsets DescribeTopicPartitions DescribeTransactions
     DescribeUserScramCredentials FindCoordinator InspectBucket InspectRestore ListArchivedTopics
     ListConfigResources ListGroups ListPartitionReassignments ListTransactions Metadata OffsetFetch

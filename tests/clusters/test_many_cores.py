@@ -11,13 +11,15 @@ from pathlib import Path
 
 import pytest
 
-from kit import commands, kafka, operations
+from kit import commands, kafka, messages, operations
 from kit.checks import running
+from kit.connection import Connection
 from kit.highwater import Highwater
 from kit.records import record_batch
 from kit.topic import Topic
 from kit.waiting import until
 from timing.restarts import restart
+from clusters.seeded_topics import seeded
 from clusters.unequal_cluster import UnequalCluster
 
 pytestmark = pytest.mark.full
@@ -126,3 +128,31 @@ def test_a_node_of_128_shards_stays_within_its_budget(args: Namespace, directory
         raise
     print(f"    at most {peak >> 20} MiB resident, of a budget of {budget >> 20} MiB")
     assert peak <= budget
+
+
+def test_the_cores_of_a_node_share_the_metadata(args: Namespace, directory: Path) -> None:
+    settings = {"balancer_mode": "off", "node_timeout_ms": 15_000, "watchdog": "false"}
+    elsewhere = [{"partition_index": it, "broker_ids": [1, 2, 3]} for it in range(10)]
+    with seeded(args, directory, "", **settings) as cluster:
+        cluster.start(1, 2, 3)
+        nodes = [cluster.begin(number, "--cores", cores) for number, cores in ((4, 1), (5, 32))]
+        for node in nodes:
+            node.logs("ready on")
+        cluster.wait_until_healthy()
+        before = [node.resident_bytes() for node in nodes]
+
+        for step in range(20):
+            topics = [
+                {"name": f"topic-{step}-{it}", "num_partitions": -1, "replication_factor": -1,
+                 "assignments": elsewhere}
+                for it in range(100)
+            ]
+            with Connection.to(cluster[1].address, 120) as link:
+                created = messages.call(link, "CreateTopics", 5, timeout_ms=60_000, topics=topics)
+            assert not messages.errors(created)
+        with Connection.to(nodes[1].address, 120) as link:
+            until(lambda: kafka.partition_count(link, "topic-19-99"), "the large node knows all")
+
+        one, many = (node.resident_bytes() - was for node, was in zip(nodes, before, strict=True))
+        print(f"20,000 partitions elsewhere: {one >> 20} MiB on one shard, {many >> 20} MiB on 32")
+        assert many <= 3 * one + (16 << 20)

@@ -133,6 +133,7 @@ def test_rolling_upgrades(args, size):
         load.topic.wait_until_in_sync()
 
         load.around(finalise, args, load.topic, NODES)
+        assert "Healing is off" in load.topic.command("cluster", "status")
 
 
 def finalise(args, topic, node):

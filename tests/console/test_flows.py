@@ -217,7 +217,7 @@ def failure(it: Console, cluster: Cluster) -> None:
     moved.command("partition", "elect-leaders")
     cluster[3].kill()
     it.press("Cluster", "link")
-    it.shows("Node 3 is down. Restart it")
+    it.shows(f"Node 3 ({cluster[3].address}) is down. Restart it")
     it.row("Elections", "the leader was down", "3")
     it.page.get_by_text("without a leader").wait_for(state="detached")
     it.press("Start maintenance node 2")

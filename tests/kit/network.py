@@ -9,6 +9,7 @@ well. Needs root, and the network namespaces, nftables and tbf of Linux.
 import contextlib
 import itertools
 import shutil
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -38,6 +39,7 @@ class Network:
         self.clients, self.peers = f"{self.name}c", f"{self.name}p"
         # By node and whom it does not hear well, how many packets of a hundred it misses.
         self.missed = {node: {} for node in self.nodes}
+        self.has_island = False
         self.stack = contextlib.ExitStack()
 
     def __enter__(self):
@@ -106,6 +108,19 @@ class Network:
             if missed[node] != self.missed[node]:
                 self._filter(node, missed[node])
         self.missed = missed
+
+    def separate(self, nodes):
+        """From now on these nodes reach only each other, as behind a switch that has lost its
+        uplink. Unlike `lose`, this takes effect for all of them at once."""
+        island = f"{self.name}i"
+        if not self.has_island:
+            self._make(["link", "add", island, "up", "type", "bridge"], ["link", "del", island])
+            self.has_island = True
+        lines = "".join(
+            f"link set {self.peers}{node} master {island if node in nodes else self.peers}\n"
+            for node in self.nodes
+        )
+        subprocess.run(["ip", "-batch", "-"], input=lines, text=True, check=True)
 
     def _filter(self, node, missed):
         if shutil.which("nft") is None:

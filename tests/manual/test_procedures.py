@@ -142,8 +142,10 @@ def test_a_cluster_grows_restarts_and_shrinks(args: Namespace, path: Path) -> No
         guide.read("cluster.md", "Reassign partitions")
         assert guide.replicas()[0] == [3, 1, 2], guide.replicas()
         guide.read("cluster.md", "Throttling")
-        guide.read("cluster.md", "Racks")
-        guide.read("balancing.md", "Balancing")
+        guide.read("cluster.md", "Leaders near the producers")
+        guide.read("cluster.md", "Consumers near a follower")
+        guide.read("balancing.md", "Healing")
+        guide.read("balancing.md", "Balancing and healing")
         guide.read("balancing.md", "What it costs")
         guide.require_whole()
 

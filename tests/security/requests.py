@@ -11,7 +11,7 @@ from kit.secure import Site
 from .setup import DENIALS
 
 BEFORE_LOGIN = ("ApiVersions", "SaslHandshake", "SaslAuthenticate")
-NEVER_DENIED = ("DescribeCluster", "ListGroups", "ListTransactions")
+NEVER_DENIED = ("DescribeCluster", "DescribeHealth", "ListGroups", "ListTransactions")
 # Values that make a request valid, so that only its authorization can fail.
 NUMBERS = {
     "acks": -1, "num_partitions": 1, "replication_factor": 1, "count": 9, "offset": -1,
@@ -58,6 +58,9 @@ def probe(nobody: Connection, api: Schema, version: int, topic_id: bytes) -> Non
     # These versions of DescribeLogDirs have no error code, and list nothing.
     is_silent = api.name in NEVER_DENIED or (api.name == "DescribeLogDirs" and version < 3)
     assert codes <= {*DENIALS} and (codes or is_silent), f"{api.name} {version}: errors {codes}"
+    # This request names nothing, and its response changes with time.
+    if api.name == "DescribeHealth":
+        return
     exists, absent = (send(filled(api.request, version, it, b"")) for it in ("exists", "absent"))
     assert exists.replace(b"exists", b"absent") == absent, f"{api.name} {version} tells what exists"
 

@@ -48,6 +48,12 @@ def audited(site: Site, event: str, *words: str) -> Any:
     return json.loads(until(found, lambda: f"{event} with {words}, after {lines()[-2:]}", 10)[0])
 
 
+def conditions(site: Site) -> list[str]:
+    """By `top`, whose exit code does not depend on them."""
+    view = json.loads(site.admin("top", "-d", "100ms", "--json"))
+    return [it["name"] for it in view["conditions"]]
+
+
 def is_served(connection: Connection) -> bool:
     try:
         return bool(call(connection, "DescribeCluster", 0)["brokers"])

@@ -15,7 +15,7 @@ from suite import needs
 
 from .test_authorization import http
 from .endpoint import Browser, metric
-from .setup import LOGIN_FAILED, is_served, new_site, outcome, serving
+from .setup import LOGIN_FAILED, conditions, is_served, new_site, outcome, serving
 
 pytestmark = [pytest.mark.middle, pytest.mark.needs(needs.OPENSSL)]
 
@@ -39,6 +39,7 @@ def test_a_new_signing_key_is_fetched_before_the_response(args: Namespace, path:
         assert outcome(site, known) == "accepted"
         assert "expired" in outcome(site, issuer.token(exp=1))
         assert metric(site, node, "logins_unchecked_total") == 1
+        assert "key-reload-failing" in conditions(site)
 
         issuer.is_down = False
         issuer.fetches = 0
@@ -47,6 +48,7 @@ def test_a_new_signing_key_is_fetched_before_the_response(args: Namespace, path:
             codes = list(pool.map(lambda it: errors(logins.bearer(it, unknown)), strangers))
         assert codes == [{LOGIN_FAILED}] * len(strangers), codes
         assert issuer.fetches <= 5, "logins share a fetch"
+        assert "key-reload-failing" not in conditions(site)
 
 
 def test_a_console_session_outlasts_its_providers_outage(args: Namespace, path: Path) -> None:

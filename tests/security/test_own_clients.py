@@ -16,7 +16,7 @@ from kit.waiting import until
 from suite import needs
 
 from .endpoint import metric
-from .setup import audited, new_site, serving, verdict
+from .setup import audited, conditions, new_site, serving, verdict
 
 pytestmark = [pytest.mark.middle, pytest.mark.needs(needs.KERBEROS, needs.NPM)]
 
@@ -91,9 +91,11 @@ def test_one_node_blames_no_ticket_for_its_own_files(args: Namespace, path: Path
                 moved = needed.rename(path / "moved")
                 assert outcome(site, Ticket().messages()) == "closed", needed
                 until(lambda: metric(site, node, "login_methods_failing"), "the alert begins")
+                assert "logins-failing" in conditions(site)
                 moved.rename(needed)
                 assert outcome(site, Ticket().messages()) == "accepted", needed
                 until(lambda: not metric(site, node, "login_methods_failing"), "the alert ends")
+                assert "logins-failing" not in conditions(site)
             kdc.keytab("elsewhere", "kafka/127.0.0.4")
             assert outcome(site, Ticket("kafka/127.0.0.4").messages()) == "closed"
             assert metric(site, node, "logins_unchecked_total") == 3

@@ -154,6 +154,7 @@ ROWS = {
     "SaslHandshake": log_in,
     "SaslAuthenticate": log_in,
     "DescribeCluster": repeat(),
+    "DescribeHealth": repeat(),
     "DescribeQuorum": repeat(lambda _: {
         "topics": [{"topic_name": "__cluster_metadata", "partitions": [{}]}],
     }),

@@ -466,6 +466,8 @@ def test_until_copies_whole_transactions(args: Namespace, path: Path) -> None:
     with bucket.node() as node:
         job = Job(node)
         job.step()
+        # The restore takes its topics from the last catalog before the moment.
+        bucket.await_checkpoint(node)
         job.begin()
         open_ms = moment()
         job.commit()
