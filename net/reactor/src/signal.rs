@@ -62,6 +62,13 @@ pub(crate) struct WaitList {
 }
 
 impl WaitList {
+    fn with_capacity(tasks: usize) -> WaitList {
+        WaitList {
+            tasks: RefCell::new(Vec::with_capacity(tasks)),
+            any: Signal::default(),
+        }
+    }
+
     pub fn push(&self, context: &Context<'_>) {
         self.tasks.borrow_mut().push(context.waker().clone());
         self.any.set();
@@ -80,9 +87,13 @@ impl WaitList {
     }
 }
 
+/// A task may yield for the first time long after the start, when a step happens to be slow. Room for so
+/// many is therefore reserved.
+const YIELDED_RESERVED: usize = 64;
+
 thread_local! {
     /// Tasks that let others run first.
-    static YIELDED: WaitList = WaitList::default();
+    static YIELDED: WaitList = WaitList::with_capacity(YIELDED_RESERVED);
 }
 
 /// Lets every other ready task of the core run first; needs [`wake_yielded`] on the same thread.
@@ -105,7 +116,7 @@ pub(crate) async fn yield_now() {
 /// parks up to once a millisecond, so tasks that keep yielding do not stop the runtime's timers.
 pub(crate) async fn wake_yielded() {
     let mut parking = Parking::new().expect("an eventfd can be made");
-    let mut tasks = Vec::new();
+    let mut tasks = Vec::with_capacity(YIELDED_RESERVED);
     loop {
         poll_fn(|context| YIELDED.with(|list| list.poll(context))).await;
         parking.pass_by(monotonic_ns()).await;

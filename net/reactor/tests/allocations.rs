@@ -10,12 +10,13 @@ use support::{Client, Node, Script, answer, pattern};
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// Echoes; `count` is answered with the allocations of the core's thread so far.
+/// Echoes; `count` is answered with the allocations of the core's thread so far, and `slow` with nothing.
 struct Counts;
 
 impl Script for Counts {
     type Message = ();
 
+    #[expect(clippy::disallowed_methods, reason = "a slow step is the subject")]
     fn frame(
         &mut self,
         from: ConnectionId,
@@ -24,6 +25,7 @@ impl Script for Counts {
     ) -> FrameVerdict {
         match frame.bytes() {
             b"count" => answer(out, from, &thread_allocations().to_be_bytes()),
+            b"slow" => std::thread::sleep(std::time::Duration::from_millis(1)),
             bytes => answer(out, from, bytes),
         }
         FrameVerdict::Continue
@@ -76,6 +78,22 @@ fn pipelined_echoes_allocate_nothing() {
     rounds(50, &mut client);
     let before = count(&mut client);
     rounds(200, &mut client);
+    assert_eq!(count(&mut client) - before, 0);
+    node.stop();
+}
+
+#[test]
+fn the_first_yield_of_a_connection_allocates_nothing() {
+    let node = Node::start(1, |_| Counts);
+    let mut client = node.client(0);
+    echo(&mut client, 200, b"warm");
+    let before = count(&mut client);
+
+    let frames = [&b"slow"[..], b"slow", b"last"].map(support::framed);
+    for _ in 0..3 {
+        client.send_raw(&frames.concat());
+        assert_eq!(client.receive(), b"last");
+    }
     assert_eq!(count(&mut client) - before, 0);
     node.stop();
 }
