@@ -3,6 +3,7 @@
 import pytest
 
 from clusters.seeded_topics import fill, replicas, require_whole, seeded
+from kit import commands
 from kit.waiting import until
 
 pytestmark = pytest.mark.middle
@@ -84,3 +85,9 @@ def test_the_best_available_rack_leads(args, directory, balancer):
         wait_for_leaders("near", {3})
         require_whole(cluster, "near")
         assert "leader.racks" in cluster.run("config", "set", "t", "leader.racks=a,a", code=1)
+
+        def status():
+            return commands.run(args.binary, "cluster", "status", address=cluster[1].address).stdout
+
+        cluster.run("config", "set", "t", "leader.racks=typo,b")
+        until(lambda: "Racks in leader.racks that have no node: typo." in status(), status, 60, 0.2)

@@ -74,6 +74,18 @@ def test_a_missing_bucket_is_a_fault(args, path):
         wait_until_cleared(node)
 
 
+def test_a_topic_that_a_full_list_leaves_out_is_not_ok(args, path):
+    def healths():
+        return {it["health"] for it in document(node, "topic", "list")}
+
+    with tiered_topics.tiered(args, path) as node:
+        names = [f"t{at}" for at in range(101)]
+        command(node, "topic", "create", *names, "-p", 1, *tiered_topics.TIERED)
+        (path / "bucket").rename(path / "away")
+        command(node, "topic", "create", "last", "-p", 1, *tiered_topics.TIERED)
+        until(lambda: healths() == {"degraded", "unknown"}, lambda: str(healths()), 60, 0.2)
+
+
 def test_waiting_dead_letters_are_a_fault(args):
     with running(args, sets=SETTINGS) as node:
         for topic in ("jobs", "dead"):

@@ -78,7 +78,7 @@ impl Replicas {
         match topic::Health::of(partition) {
             topic::Health::Unavailable => self.unavailable.push(name()),
             topic::Health::UnderReplicated => self.under_replicated.push(name()),
-            topic::Health::Ok | topic::Health::Degraded | topic::Health::Damaged => {}
+            _ => {}
         }
         for node in &partition.replicas {
             let share = self.shares.entry(*node).or_default();

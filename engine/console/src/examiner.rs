@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use highwater_health::Verdict;
+use highwater_health::Condition;
 use highwater_ops::health::{Examination, SAMPLE_INTERVAL, take_sample};
 use highwater_ops::inspection::Inspect;
 use tokio::sync::Notify;
@@ -44,11 +44,7 @@ pub(crate) async fn serve_requests(console: Rc<Console>) {
         let (since_ns, began) = (console.examiner.wanted_ns.get(), Instant::now());
         let conditions = match Examination::collect(cores, async || {}).await {
             Ok(examination) => examination.conditions(&console.node),
-            Err(silent) => {
-                let mut verdict = Verdict::default();
-                verdict.add_silent(console.node.facts.node_id, &silent.to_string());
-                verdict.conditions().to_vec()
-            }
+            Err(silent) => vec![Condition::unresponsive(&silent.to_string())],
         };
 
         // All cores get the report at once, so that one which hangs does not delay the others.

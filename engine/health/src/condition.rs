@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The topics, and the groups, that a node lists in one condition.
+pub const NAMES_MAX: usize = 100;
 /// Topics or groups that a sentence names.
 const NAMED_MAX: usize = 5;
 
@@ -70,6 +72,17 @@ impl Condition {
             topics: Vec::new(),
             groups: Vec::new(),
         }
+    }
+
+    /// A node is up, but has not reported.
+    #[must_use]
+    pub fn unresponsive(why: &str) -> Condition {
+        Condition::new(
+            crate::names::UNRESPONSIVE,
+            Severity::Critical,
+            format!("Its health is unknown: {why}."),
+            "GET /health on the node names a core that hangs; its log has the rest.",
+        )
     }
 
     /// Whether the cluster is unhealthy with this condition.

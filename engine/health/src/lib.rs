@@ -15,6 +15,6 @@ pub mod names;
 mod overview;
 mod verdict;
 
-pub use condition::{Condition, Severity};
+pub use condition::{Condition, NAMES_MAX, Severity};
 pub use overview::{NodeOverview, Overview, Tally};
 pub use verdict::Verdict;

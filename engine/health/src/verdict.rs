@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use crate::{Condition, Severity, names};
+use crate::{Condition, NAMES_MAX};
 
 /// Everything that is wrong with a cluster.
 #[derive(Clone, Debug, Default)]
@@ -44,13 +44,7 @@ impl Verdict {
 
     /// A node that is up has not reported. Unknown health is not health.
     pub fn add_silent(&mut self, node: i32, why: &str) {
-        let condition = Condition::new(
-            names::UNRESPONSIVE,
-            Severity::Critical,
-            format!("Its health is unknown: {why}."),
-            "GET /health on the node names a core that hangs; its log has the rest.",
-        );
-        self.add_node(node, [condition]);
+        self.add_node(node, [Condition::unresponsive(why)]);
     }
 
     fn sort(&mut self) {
@@ -74,6 +68,12 @@ impl Verdict {
             .filter(move |condition| condition.topics.iter().any(|it| it == topic))
     }
 
+    /// Whether a topic that no fault names is free of them. A full list may have left it out.
+    #[must_use]
+    pub fn names_all_topics(&self) -> bool {
+        self.faults().all(|it| it.topics.len() < NAMES_MAX)
+    }
+
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.faults().next().is_none()
@@ -90,6 +90,7 @@ fn merge<T: Ord>(known: &mut Vec<T>, more: Vec<T>) {
 mod tests {
     use super::*;
     use crate::Severity::{Critical, Notice, Warning};
+    use crate::names;
 
     fn about(topic: &str) -> Condition {
         Condition {

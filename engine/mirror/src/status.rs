@@ -141,8 +141,11 @@ pub struct Summary {
     pub failing_topics: Vec<String>,
     /// This node cannot reach the source, or cannot follow some of its topics. Only the copier sets it.
     pub misses_topics: bool,
-    pub lag_records: i64,
-    pub lag_ms: i64,
+    /// Of the measured partitions; `None` if there are only others.
+    pub lag_records: Option<i64>,
+    pub lag_ms: Option<i64>,
+    /// Some partition has not been measured, so the lag may be larger.
+    pub is_lag_partial: bool,
 }
 
 impl Summary {
@@ -151,8 +154,11 @@ impl Summary {
         let mut sum = Summary::default();
         for row in rows(all, mirror, now_ms).filter(|it| it.state != "released") {
             sum.partitions += 1;
-            sum.lag_records = sum.lag_records.saturating_add(row.lag_records.unwrap_or(0));
-            sum.lag_ms = sum.lag_ms.max(row.lag_ms.unwrap_or(0));
+            if let Some(lag) = row.lag_records {
+                sum.lag_records = Some(sum.lag_records.unwrap_or(0).saturating_add(lag));
+            }
+            sum.lag_ms = sum.lag_ms.max(row.lag_ms);
+            sum.is_lag_partial |= row.lag_records.is_none() || row.lag_ms.is_none();
             if row.problem.is_some() {
                 sum.failing += 1;
                 if sum.failing_topics.last().is_none_or(|it| it != row.topic) {
@@ -160,7 +166,20 @@ impl Summary {
                 }
             }
         }
+        if sum.partitions == 0 {
+            return Summary::empty();
+        }
         sum
+    }
+
+    /// Of a mirror that has nothing to copy.
+    #[must_use]
+    pub fn empty() -> Summary {
+        Summary {
+            lag_records: Some(0),
+            lag_ms: Some(0),
+            ..Summary::default()
+        }
     }
 
     #[must_use]
@@ -170,7 +189,51 @@ impl Summary {
             "excluded": it.excluded, "groups": it.groups, "credentials": it.credentials, "acls": it.acls,
             "quotas": it.quotas, "bytes_per_second": it.bytes_per_second,
             "partition_count": self.partitions, "failing_partitions": self.failing,
-            "lag_records": self.lag_records, "lag_ms": self.lag_ms,
+            "lag_records": self.lag_records, "lag_ms": self.lag_ms, "lag_is_partial": self.is_lag_partial,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_meta::mirror::MirroredTopic;
+
+    use super::*;
+
+    fn lag(source_ends: &[Option<i64>]) -> (Option<i64>, Option<i64>, bool) {
+        let partition = |source_end: &Option<i64>| {
+            let progress = Progress {
+                at_ms: 9_000,
+                end: Some(10),
+                source_end: *source_end,
+                current_ms: source_end.map_or(0, |_| 4_000),
+                ..Progress::default()
+            };
+            (Checkpoint::default(), progress)
+        };
+        let link = Link {
+            topic: "t".to_owned(),
+            mirror: "m".to_owned(),
+            id: [1; 16],
+            source_id: [2; 16],
+            phase: Phase::Copying,
+        };
+        let all = Description {
+            topics: vec![MirroredTopic {
+                link,
+                partitions: source_ends.iter().map(partition).collect(),
+            }],
+            ..Description::default()
+        };
+        let sum = Summary::of_mirror(&all, "m", 10_000);
+        (sum.lag_records, sum.lag_ms, sum.is_lag_partial)
+    }
+
+    #[test]
+    fn a_lag_that_nobody_has_measured_is_not_zero() {
+        assert_eq!(lag(&[None, None]), (None, None, true));
+        assert_eq!(lag(&[Some(15), None]), (Some(5), Some(5_000), true));
+        assert_eq!(lag(&[Some(15), Some(12)]), (Some(7), Some(5_000), false));
+        assert_eq!(lag(&[]), (Some(0), Some(0), false));
     }
 }

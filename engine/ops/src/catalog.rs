@@ -464,14 +464,14 @@ metrics! {
     // ## Mirrors
     /// By `mirror`: its partitions, and those that are stopped or retry. Every node reports the whole
     /// cluster; aggregate with `max`.
-    Gauge "highwater_mirror_partitions" mirror(|it| it.partitions as f64)
+    Gauge "highwater_mirror_partitions" mirror(|it| Some(it.partitions as f64))
         "Partitions of a mirror that are not released."
-    Gauge "highwater_mirror_failing_partitions" mirror(|it| it.failing as f64)
+    Gauge "highwater_mirror_failing_partitions" mirror(|it| Some(it.failing as f64))
         "Partitions of a mirror that are stopped, or retry after an error."
-    /// The sum of the [lags](mirrors.md#lag) in offsets, and the longest one in time.
-    Gauge "highwater_mirror_lag_records" mirror(|it| it.lag_records as f64)
+    /// The sum of the [lags](mirrors.md#lag) in offsets, and the longest one in time. Absent until measured.
+    Gauge "highwater_mirror_lag_records" mirror(|it| Some(it.lag_records? as f64))
         "Committed offsets of the source that are not copied."
-    Gauge "highwater_mirror_lag_seconds" mirror(|it| it.lag_ms as f64 / 1e3)
+    Gauge "highwater_mirror_lag_seconds" mirror(|it| Some(it.lag_ms? as f64 / 1e3))
         "How long ago the slowest partition last had all that its source had."
 
     // ## Transactions

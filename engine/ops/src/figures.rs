@@ -366,6 +366,8 @@ pub struct ControllerFigures {
     pub rack_of_majority: Option<String>,
     /// Likewise, with a majority of their replicas in one rack.
     pub crowded_partitions: usize,
+    /// Racks in `leader.racks` that have no node.
+    pub empty_leader_racks: Vec<String>,
     /// Of internal topics, with fewer replicas than the nodes allow.
     pub weak_internal_partitions: usize,
     /// Why nodes were rejected in the last seconds.
@@ -439,9 +441,6 @@ pub struct TopicFigures {
     /// Led partitions whose last request to the bucket has failed.
     #[serde(skip)]
     pub tier_failing: u64,
-    /// Led partitions that use the bucket.
-    #[serde(skip)]
-    pub tiered: u64,
 }
 
 impl TopicFigures {
@@ -455,7 +454,6 @@ impl TopicFigures {
         self.records_out += other.records_out;
         self.bytes_out += other.bytes_out;
         self.tier_failing += other.tier_failing;
-        self.tiered += other.tiered;
         self.transactions.add(&other.transactions);
         if let Some(compaction) = &other.compaction {
             self.compaction.get_or_insert_default().add(compaction);

@@ -14,7 +14,7 @@ mod storage;
 #[cfg(test)]
 mod tests;
 
-use highwater_health::{Condition, Severity};
+use highwater_health::{Condition, NAMES_MAX, Severity};
 
 use self::history::{Counters, Trends};
 pub use self::history::{History, SAMPLE_INTERVAL};
@@ -27,8 +27,6 @@ use crate::group_walk::{self, Groups};
 use crate::metrics::{GROUPS_MAX, LAGS_MAX, Snapshot};
 use crate::node::{Node, readiness};
 
-/// The topics, and the groups, that one condition names.
-const NAMES_MAX: usize = 100;
 /// No topic has a longer name. Groups that do are counted, but not named.
 const NAME_BYTES_MAX: usize = 255;
 /// The partitions that a core looks at between two pauses.
@@ -216,7 +214,6 @@ impl Examination {
     /// A core that does not answer.
     pub async fn collect(cores: &dyn Cores, pause: impl AsyncFn()) -> Result<Examination, Silent> {
         let figures = collect::core_figures(cores).await?;
-        let is_bucket_out = figures.iter().any(|core| core.tier.catalog_fails);
 
         let (mut damage, mut topics) = (DamageFigures::default(), Topics::default());
         for core in 0..cores.count() {
@@ -252,7 +249,7 @@ impl Examination {
                     next: rest,
                 } = collect::query(cores, core, question).await?
                 {
-                    page.retain(|it| is_suspect(it) || is_bucket_out && it.tiered > 0);
+                    page.retain(is_suspect);
                     topics.add(page, NAMES_MAX);
                     next = rest;
                 }

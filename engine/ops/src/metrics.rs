@@ -325,9 +325,10 @@ impl Samples<'_> {
         }
     }
 
-    pub fn mirror(&mut self, value: fn(&crate::node::MirrorFigures) -> f64) {
+    pub fn mirror(&mut self, value: fn(&crate::node::MirrorFigures) -> Option<f64>) {
         for it in self.of.node.mirrors.lock().iter().flat_map(|it| it.iter()) {
-            self.put(&[("mirror", &it.name)], value(it));
+            let Some(value) = value(it) else { continue };
+            self.put(&[("mirror", &it.name)], value);
         }
     }
 

@@ -47,8 +47,8 @@ pub struct MirrorFigures {
     pub failing_topics: Vec<String>,
     pub misses_topics: bool,
     pub is_paused: bool,
-    pub lag_records: i64,
-    pub lag_ms: i64,
+    pub lag_records: Option<i64>,
+    pub lag_ms: Option<i64>,
 }
 
 /// A part of the node's memory and its bound.

@@ -12,6 +12,8 @@ use crate::output::{BAD, GOOD, WARNING};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Health {
     Ok,
+    /// A fault affects more topics than it names.
+    Unknown,
     /// A node reports a fault that names the topic, such as failing uploads.
     Degraded,
     /// Served by the replicas that are there.
@@ -51,12 +53,16 @@ impl Health {
             names::CORRUPT => Health::Damaged,
             _ => Health::Degraded,
         });
-        faults.fold(Health::of_topic(topic), Health::max)
+        let unnamed = (!verdict.names_all_topics()).then_some(Health::Unknown);
+        faults
+            .chain(unnamed)
+            .fold(Health::of_topic(topic), Health::max)
     }
 
     pub fn name(self) -> &'static str {
         match self {
             Health::Ok => "ok",
+            Health::Unknown => "unknown",
             Health::Degraded => "degraded",
             Health::UnderReplicated => "under-replicated",
             Health::Damaged => "damaged",
@@ -67,7 +73,7 @@ impl Health {
     pub fn style(self) -> Style {
         match self {
             Health::Ok => GOOD,
-            Health::Degraded | Health::UnderReplicated => WARNING,
+            Health::Unknown | Health::Degraded | Health::UnderReplicated => WARNING,
             Health::Damaged | Health::Unavailable => BAD,
         }
     }

@@ -128,7 +128,8 @@ fn is_up(core: &Core, now: Now, node: NodeId) -> bool {
     core.is_up(node.0) || controller.is_some_and(|it| it.is_up(node, now.monotonic_ns))
 }
 
-/// The partitions of internal topics that have fewer replicas than they should.
+/// The partitions of internal topics that have fewer replicas than they should. An operator has chosen
+/// those of a pinned one, and the balancer adds none.
 fn weak_internal_partitions(image: &Image) -> usize {
     let topics = internal_topics::ALL
         .iter()
@@ -136,7 +137,7 @@ fn weak_internal_partitions(image: &Image) -> usize {
     let partitions = topics.flat_map(|topic| (0..topic.partitions).map(|at| topic.partition(at)));
     let placed = partitions.filter_map(|it| image.cluster.partition(it));
     placed
-        .filter(|it| it.target.factor() < INTERNAL_REPLICAS)
+        .filter(|it| it.target.factor() < INTERNAL_REPLICAS && !it.is_pinned)
         .count()
 }
 
@@ -494,6 +495,7 @@ impl Balancing {
                 .filter(|_| has_racks)
                 .map(str::to_owned),
             crowded_partitions: if has_racks { self.findings.crowded } else { 0 },
+            empty_leader_racks: self.findings.empty_racks.iter().cloned().collect(),
             weak_internal_partitions: match in_service().count() {
                 INTERNAL_REPLICAS.. => weak_internal_partitions(&core.image),
                 _ => 0,

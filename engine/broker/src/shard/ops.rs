@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 
 use highwater_balancer::Disk;
 use highwater_base::{Now, Offset};
+use highwater_health::NAMES_MAX;
 use highwater_ops::figures::tier::CoreTier;
 use highwater_ops::figures::{
     ClientSoftware, ClosedConnections, ConnectionFigures, CoreFigures, PartitionFigures,
@@ -238,14 +239,15 @@ impl Shard {
 
     fn tier_figures(&self, now: Now) -> CoreTier {
         let totals = self.coordinators.transactions.coordinator().totals();
+        let (image, node) = (&self.core.image, self.owners.metadata.node.as_ref());
+        let catalog_fails = node.is_some_and(|it| it.publisher.problem.is_some())
+            || image.tiers.phase == highwater_meta::image::tiers::Phase::Restoring;
+        let named = if catalog_fails { NAMES_MAX } else { 0 };
+        let tiered = image.tiers.live.keys().filter_map(|id| image.topic(*id));
+
         CoreTier {
-            catalog_fails: self
-                .owners
-                .metadata
-                .node
-                .as_ref()
-                .is_some_and(|it| it.publisher.problem.is_some())
-                || self.core.image.tiers.phase == highwater_meta::image::tiers::Phase::Restoring,
+            catalog_fails,
+            cut_off_topics: tiered.take(named).map(|it| it.name.to_string()).collect(),
             checkpoint: self.owners.checkpoints.figures(now),
             holds: totals.holds,
             held_ns: totals.held_ns,
@@ -290,7 +292,6 @@ impl Shard {
             bytes_out: meter.bytes_out,
             compaction: compaction.map(Into::into),
             transactions: transaction_figures(&self.core, now, log),
-            tiered: u64::from(tier.is_some()),
             tier_failing: tier.map_or(0, |it| u64::from(it.problem.is_some())),
         }
     }

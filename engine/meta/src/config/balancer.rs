@@ -87,18 +87,17 @@ impl DynamicConfig {
     /// Whether the balancer is turned on; `None` for `auto`.
     #[must_use]
     pub fn balancer_switch(&self, node: &NodeConfig) -> Option<bool> {
-        let mode = self
-            .value(Layer::Cluster, BALANCER_MODE)
-            .unwrap_or(&node.balancer_mode);
-        (mode != "auto").then_some(mode == "on")
+        self.switch(BALANCER_MODE, &node.balancer_mode)
     }
 
     /// Whether healing is turned on; `None` for `auto`.
     #[must_use]
     pub fn healing_switch(&self, node: &NodeConfig) -> Option<bool> {
-        let mode = self
-            .value(Layer::Cluster, HEALING_MODE)
-            .unwrap_or(&node.healing_mode);
+        self.switch(HEALING_MODE, &node.healing_mode)
+    }
+
+    fn switch(&self, key: &str, in_file: &str) -> Option<bool> {
+        let mode = self.value(Layer::Cluster, key).unwrap_or(in_file);
         (mode != "auto").then_some(mode == "on")
     }
 

@@ -173,7 +173,7 @@ pub(super) async fn run(it: &Arguments) -> Result<(), CommandError> {
         .implied(plan.is_harmless())
         .allows(&action)?
     {
-        let mut document = Summary::default().document(&plan.mirror);
+        let mut document = Summary::empty().document(&plan.mirror);
         document["deletes"] = plan.deletions.to_json();
         return Ok(print_either(
             common.json,

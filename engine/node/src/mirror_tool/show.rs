@@ -37,14 +37,15 @@ pub(super) async fn list(client: &Client) -> Result<Report, CommandError> {
     for mirror in &all.mirrors {
         let it = Summary::of_mirror(&all, &mirror.name, client.now().wall_ms);
         documents.push(it.document(mirror));
+        let least = if it.is_lag_partial { ">=" } else { "" };
         table.row(vec![
             mirror.name.clone(),
             mirror.source.clone(),
             status::state_name(mirror.state).into(),
             it.partitions.to_string(),
             it.failing.to_string(),
-            it.lag_records.to_string(),
-            age(it.lag_ms),
+            or_dash(it.lag_records.map(|lag| format!("{least}{lag}"))),
+            or_dash(it.lag_ms.map(|lag| format!("{least}{}", age(lag)))),
         ]);
     }
     Ok(Report::new(documents.into(), table.render()))

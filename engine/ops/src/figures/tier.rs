@@ -39,6 +39,9 @@ pub struct CoreTier {
     pub lag_ms: u64,
     pub failing_partitions: u64,
     pub catalog_fails: bool,
+    /// While the catalog fails: some tiered topics, whichever nodes lead them.
+    #[serde(skip)]
+    pub cut_off_topics: Vec<String>,
     pub errors: u64,
     /// While uploads fail: how long the free space lasts at the rate since they began to.
     pub disk_seconds_left: Option<u64>,

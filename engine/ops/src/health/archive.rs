@@ -2,7 +2,7 @@
 
 use highwater_health::Severity::{Critical, Notice, Warning};
 
-use super::{Evidence, Finding, Rule, listed, rule, some_names, when};
+use super::{Evidence, Finding, Rule, counted, listed, rule, some_names, when};
 use crate::node::MirrorFigures;
 
 const UPLOAD_LAG_MS_MAX: u64 = 3_600_000;
@@ -33,10 +33,12 @@ pub(super) const RULES: &[Rule] = &[
          node's log has the reason.",
         |it| {
             let cause = "It cannot use its bucket.";
-            if it.now.cores.iter().any(|core| core.tier.catalog_fails) {
+            if let Some(core) = it.now.cores.iter().find(|core| core.tier.catalog_fails) {
                 // A topic without new records makes no request that could fail, but cannot be read either.
-                let named = it.of_topics(cause, |topic| topic.tiered + topic.tier_failing > 0);
-                return named.or(when(true, cause));
+                return Some(Finding {
+                    topics: some_names(core.tier.cut_off_topics.iter().map(String::as_str)),
+                    ..when(true, cause)?
+                });
             }
             let named = it.of_topics(cause, |topic| topic.tier_failing > 0);
             named.or(when(it.sum(|core| core.tier.failing_partitions) > 0, cause))
@@ -94,7 +96,7 @@ pub(super) const RULES: &[Rule] = &[
     rule(
         "mirror-failing",
         Warning,
-        "`highwater mirror describe` has the cause and the remedy.",
+        "`highwater mirror list` shows them, and `mirror describe` has the cause and the remedy.",
         |it| {
             let failing = mirrors(it, |mirror| {
                 mirror.failing > 0 || mirror.misses_topics && !mirror.is_paused
@@ -102,7 +104,8 @@ pub(super) const RULES: &[Rule] = &[
             let topics = failing.iter().flat_map(|mirror| &mirror.failing_topics);
             Some(Finding {
                 topics: some_names(topics.map(String::as_str)),
-                ..named("Mirrors that do not copy everything", &failing)?
+                // Whoever may describe one of the topics gets the cause, so it names no mirror.
+                ..counted("Mirrors that do not copy everything", failing.len() as u64)?
             })
         },
     ),
@@ -112,7 +115,7 @@ pub(super) const RULES: &[Rule] = &[
         "A failover would lose the records of that time. See `highwater mirror describe`.",
         |it| {
             let lagging = mirrors(it, |mirror| {
-                mirror.lag_ms > MIRROR_LAG_MS_MAX && !mirror.is_paused
+                mirror.lag_ms > Some(MIRROR_LAG_MS_MAX) && !mirror.is_paused
             });
             named("Mirrors that are more than a minute behind", &lagging)
         },

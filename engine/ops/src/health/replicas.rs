@@ -171,6 +171,15 @@ pub(super) const RULES: &[Rule] = &[
         },
     ),
     rule(
+        "leader-rack-empty",
+        Notice,
+        "The next rack of the list leads. Check the spelling with `highwater config get`.",
+        |it| {
+            let racks = &it.cluster.controller.as_ref()?.empty_leader_racks;
+            listed("Racks in leader.racks that have no node", racks)
+        },
+    ),
+    rule(
         "healing-held-back",
         Warning,
         "Start them, or run `highwater cluster drain` for those that are gone for good.",

@@ -244,7 +244,7 @@ const CASES: &[Case] = &[
     ("PurgeDelayed", "purge-delayed", |it| it.compaction().purge_waits_for = [(3, 1)].into()),
     ("MirrorFailing", "mirror-failing", |it| it.mirror(|mirror| mirror.failing = 1)),
     ("MirrorFailing", "mirror-failing", |it| it.mirror(|mirror| mirror.misses_topics = true)),
-    ("MirrorLagging", "mirror-lagging", |it| it.mirror(|mirror| mirror.lag_ms = 60_001)),
+    ("MirrorLagging", "mirror-lagging", |it| it.mirror(|mirror| mirror.lag_ms = Some(60_001))),
     ("TierFailing", "bucket-failing", |it| it.topic.tier_failing = 1),
     ("TierFailing", "bucket-failing", |it| it.core.tier.catalog_fails = true),
     ("TierDiskFilling", "bucket-outage-fills-disk", |it| it.core.tier.disk_seconds_left = Some(3600)),
@@ -267,6 +267,7 @@ const CASES: &[Case] = &[
     (OTHERS, "dead-letters-waiting", |it| it.core.stalled_letters = vec![("g".into(), "orders".into())]),
     (OTHERS, "no-memory-for-appends", |it| it.core.lacks_memory = true),
     ("", "replicas-in-one-rack", |it| it.controller().crowded_partitions = 1),
+    ("", "leader-rack-empty", |it| it.controller().empty_leader_racks = vec!["typo".into()]),
     ("", "settings-differ", |it| it.cluster().differing_settings = vec!["retention".into()]),
     ("", "mirror-paused", |it| it.mirror(|mirror| mirror.is_paused = true)),
 ];
@@ -361,4 +362,28 @@ fn names_stay_out_of_the_cause_so_that_they_can_be_hidden() {
         assert_eq!(condition.topics, ["orders"]);
         assert!(!condition.cause.contains("orders") && !condition.cause.contains("billing"));
     }
+}
+
+#[test]
+fn a_paused_mirror_neither_lags_nor_fails() {
+    let mut figures = Figures::healthy();
+    figures.mirror(|mirror| {
+        mirror.is_paused = true;
+        mirror.misses_topics = true;
+        mirror.lag_ms = Some(3_600_000);
+    });
+    let found = figures.pass_minute(&mut History::default());
+    assert_eq!(
+        Vec::from_iter(found.iter().map(|it| &it.name)),
+        ["mirror-paused"]
+    );
+}
+
+#[test]
+fn a_failing_catalog_names_topics_that_other_nodes_lead() {
+    let mut figures = Figures::healthy();
+    figures.core.tier.catalog_fails = true;
+    figures.core.tier.cut_off_topics = vec!["elsewhere".to_owned()];
+    let found = figures.pass_minute(&mut History::default());
+    assert_eq!(found[0].topics, ["elsewhere"]);
 }

@@ -101,8 +101,8 @@ fn exposed() -> String {
             name: "old".into(),
             partitions: 2,
             failing: 1,
-            lag_records: 5,
-            lag_ms: 1500,
+            lag_records: Some(5),
+            lag_ms: Some(1500),
             ..Default::default()
         });
     let groups = Groups {

@@ -19,6 +19,7 @@ use crate::core::Core;
 
 const SLICE_PARTITIONS: usize = 128;
 const BLOCKERS_MAX: usize = 1_000;
+const EMPTY_RACKS_MAX: usize = 16;
 
 /// The numbers count partitions.
 #[derive(Debug, Default)]
@@ -39,6 +40,8 @@ pub(super) struct Findings {
     pub stranded: Stranded,
     /// With at least three replicas, of which a majority is in one rack.
     pub crowded: usize,
+    /// Racks in `leader.racks` that have no node.
+    pub empty_racks: BTreeSet<String>,
     /// With a replica on a node that is being replaced.
     pub lost_replicas: usize,
     /// Those of them that cannot elect a leader without that node.
@@ -139,6 +142,9 @@ impl Survey {
                     bytes: loads.get(&partition).map_or(0, KnownLoad::weight_bytes),
                 };
                 self.count(image, assignment);
+                if partition.1.0 == 0 {
+                    self.note_empty_racks(&topic.config.leader_racks);
+                }
                 self.handle(core, found, records);
             }
             if self.plans {
@@ -163,6 +169,16 @@ impl Survey {
         }
         findings.crowded +=
             usize::from(nodes.len() >= 3 && rack_of_majority(image, nodes).is_some());
+    }
+
+    fn note_empty_racks(&mut self, preferred: &[String]) {
+        let (nodes, empty) = (&self.layout.nodes, &mut self.findings.empty_racks);
+        for rack in preferred {
+            let has_node = nodes.iter().any(|it| it.rack.as_ref() == Some(rack));
+            if !has_node && empty.len() < EMPTY_RACKS_MAX {
+                empty.insert(rack.clone());
+            }
+        }
     }
 
     fn handle(&mut self, core: &Core, found: Found<'_>, records: &mut Vec<MetadataRecord>) {
