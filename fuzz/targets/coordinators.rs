@@ -4,8 +4,8 @@
 
 use highwater_base::BatchHeader;
 use highwater_base::transaction::Marker;
+use highwater_broker::envelope::Envelope;
 use highwater_groups::{QueueCall, Window};
-use highwater_transactions::call::Envelope;
 use highwater_transactions::{Record, decode_key};
 use highwater_wire::pattern::Pattern;
 use libfuzzer_sys::fuzz_target;

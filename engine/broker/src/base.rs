@@ -7,6 +7,7 @@ pub mod client_state;
 pub mod cluster_view;
 pub mod connection;
 pub mod connections;
+pub mod envelope;
 pub mod fetch;
 pub mod identity;
 pub mod import;

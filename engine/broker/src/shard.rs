@@ -56,6 +56,7 @@ use crate::parts::query::Queries;
 use crate::parts::queues::Queues;
 use crate::parts::steering::Steering;
 use crate::policies::Policies;
+use crate::policies::calls::Calls;
 use crate::policies::compaction::Compaction;
 use crate::policies::guards::Guards;
 use crate::policies::quotas::Quotas;
@@ -122,7 +123,8 @@ impl Shard {
         Shard {
             policies: Policies {
                 quotas: Quotas::default(),
-                guards: Guards::new(parts.group_id_seed),
+                calls: Calls::new(parts.group_id_seed),
+                guards: Guards::default(),
                 compaction: Compaction::new(config, parts.compaction_seed),
             },
             produces: Produces::new(config.tail_cache_mb << 20),

@@ -1,9 +1,9 @@
-//! Calls to the leader of a partition, on any node, and their encoding between nodes.
+//! The calls of transactions to the leader of a partition, and their encoding between nodes.
 
 use std::sync::Arc;
 
 use highwater_base::transaction::{Claim, Outcome, ProducerEpoch, Protocol};
-use highwater_base::{CoreId, ErrorCode, Offset, Timestamp, TopicId};
+use highwater_base::{Offset, Timestamp, TopicId};
 use highwater_wire::stored::{put_text, unknown};
 use highwater_wire::writer::Fixed;
 use highwater_wire::{DecodeError, Reader};
@@ -29,8 +29,6 @@ pub enum Call {
     },
     /// To a coordinator. The reply is a [`Verdict`]. Earlier releases drop this call.
     Inquire(Inquiry),
-    /// A call of another feature, which encodes it and its reply.
-    Opaque(Vec<u8>),
 }
 
 /// A leader's question about a transaction that is open in its log.
@@ -52,36 +50,20 @@ pub enum Verdict {
     Ended(Outcome),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Body {
-    Call {
-        to: Address,
-        leader_epoch: i32,
-        call: Call,
-    },
-    Reply(Result<Stamp, ErrorCode>),
-    Verdict(Verdict),
-    Opaque(Vec<u8>),
-}
+impl Stamp {
+    pub fn encode(self, out: &mut Vec<u8>) {
+        self.epoch.put(out);
+        self.offset.0.put(out);
+    }
 
-/// A call or its reply, with the caller's core and its name for the call.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Envelope {
-    pub core: CoreId,
-    pub ticket: u64,
-    pub body: Body,
-}
-
-fn put_stamp(out: &mut Vec<u8>, stamp: Stamp) {
-    stamp.epoch.put(out);
-    stamp.offset.0.put(out);
-}
-
-fn read_stamp(reader: &mut Reader<'_>) -> Result<Stamp, DecodeError> {
-    Ok(Stamp {
-        epoch: reader.fixed("coordinator epoch")?,
-        offset: Offset(reader.fixed("offset")?),
-    })
+    /// # Errors
+    /// The bytes end too early.
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Stamp, DecodeError> {
+        Ok(Stamp {
+            epoch: reader.fixed("coordinator epoch")?,
+            offset: Offset(reader.fixed("offset")?),
+        })
+    }
 }
 
 fn put_address(out: &mut Vec<u8>, (topic, partition): Address) {
@@ -94,7 +76,8 @@ fn read_address(reader: &mut Reader<'_>) -> Result<Address, DecodeError> {
 }
 
 impl Call {
-    fn encode(&self, out: &mut Vec<u8>) {
+    /// The first byte is 0 to 5.
+    pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Call::Mark {
                 producer,
@@ -104,7 +87,7 @@ impl Call {
             } => {
                 out.push(*outcome as u8);
                 put_producer(out, *producer);
-                put_stamp(out, *stamp);
+                stamp.encode(out);
                 if let Some(decided_ms) = decided_ms {
                     decided_ms.put(out);
                 }
@@ -115,10 +98,6 @@ impl Call {
                 put_text(out, &*claim.transactional_id);
                 put_address(out, *partition);
             }
-            Call::Opaque(bytes) => {
-                out.push(6);
-                out.extend_from_slice(bytes);
-            }
             Call::Inquire(inquiry) => {
                 out.push(4 + u8::from(inquiry.is_suspect));
                 put_producer(out, inquiry.producer);
@@ -127,11 +106,11 @@ impl Call {
         }
     }
 
-    fn decode(reader: &mut Reader<'_>) -> Result<Call, DecodeError> {
-        let kind = reader.fixed::<i8>("kind of call")?;
-        if kind == 6 {
-            return Ok(Call::Opaque(reader.take(reader.left(), "call")?.to_vec()));
-        }
+    /// Reads the call after its first byte, `kind`.
+    ///
+    /// # Errors
+    /// The bytes are no call.
+    pub fn decode(kind: i8, reader: &mut Reader<'_>) -> Result<Call, DecodeError> {
         let producer = read_producer(reader)?;
         if producer.id < 0 || producer.epoch < 0 {
             return Err(unknown("producer", producer.id.min(producer.epoch.into())));
@@ -140,7 +119,7 @@ impl Call {
             0 | 1 => Ok(Call::Mark {
                 producer,
                 outcome: [Outcome::Abort, Outcome::Commit][kind as usize],
-                stamp: read_stamp(reader)?,
+                stamp: Stamp::decode(reader)?,
                 decided_ms: (reader.left() > 0)
                     .then(|| reader.fixed("time of decision"))
                     .transpose()?,
@@ -160,70 +139,5 @@ impl Call {
             })),
             _ => Err(unknown("kind of call", kind)),
         }
-    }
-}
-
-impl Envelope {
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        self.core.0.put(out);
-        (self.ticket as i64).put(out);
-        match &self.body {
-            Body::Call {
-                to,
-                leader_epoch,
-                call,
-            } => {
-                out.push(0);
-                put_address(out, *to);
-                leader_epoch.put(out);
-                call.encode(out);
-            }
-            Body::Reply(Ok(stamp)) => {
-                out.push(1);
-                put_stamp(out, *stamp);
-            }
-            Body::Reply(Err(code)) => {
-                out.push(2);
-                code.code().put(out);
-            }
-            Body::Opaque(bytes) => {
-                out.push(7);
-                out.extend_from_slice(bytes);
-            }
-            Body::Verdict(Verdict::Unknown) => out.push(3),
-            Body::Verdict(Verdict::Open) => out.push(4),
-            Body::Verdict(Verdict::Ended(outcome)) => out.push(5 + *outcome as u8),
-        }
-    }
-
-    /// # Errors
-    /// The bytes are no envelope.
-    pub fn decode(bytes: &[u8]) -> Result<Envelope, DecodeError> {
-        let reader = &mut Reader::new(bytes);
-        let (core, ticket) = (
-            CoreId(reader.fixed("core")?),
-            reader.fixed::<i64>("ticket")? as u64,
-        );
-        let body = match reader.fixed::<i8>("kind")? {
-            0 => Body::Call {
-                to: read_address(reader)?,
-                leader_epoch: reader.fixed("leader epoch")?,
-                call: Call::decode(reader)?,
-            },
-            1 => Body::Reply(Ok(read_stamp(reader)?)),
-            2 => {
-                let code = reader.fixed("error code")?;
-                Body::Reply(Err(ErrorCode::from_code(code)
-                    .filter(|_| code != 0)
-                    .ok_or(unknown("error code", code))?))
-            }
-            3 => Body::Verdict(Verdict::Unknown),
-            4 => Body::Verdict(Verdict::Open),
-            5 => Body::Verdict(Verdict::Ended(Outcome::Abort)),
-            6 => Body::Verdict(Verdict::Ended(Outcome::Commit)),
-            7 => Body::Opaque(reader.take(reader.left(), "reply")?.to_vec()),
-            kind => return Err(unknown("kind", kind)),
-        };
-        reader.finish().map(|()| Envelope { core, ticket, body })
     }
 }

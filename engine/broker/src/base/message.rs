@@ -14,11 +14,11 @@ use highwater_meta::internal_topics::InternalTopic;
 use highwater_meta::{Change, ChangeOutcome, MetadataRecord};
 use highwater_ops::figures::compaction::CompactionFigures;
 use highwater_store::{DescribedProducer, Hole};
-use highwater_transactions::call::Envelope;
 use highwater_wire::Acks;
 use highwater_wire::produce_response::RecordError;
 
 use crate::base::connection::Travelling;
+use crate::base::envelope::Envelope;
 use crate::base::fetch::mail::FetchMail;
 use crate::base::meters::trace::Trace;
 use crate::base::preview::{Forecast, Proposal};

@@ -13,9 +13,9 @@ use highwater_meta::change::{Change, ChangeOutcome};
 use highwater_meta::internal_topics;
 use highwater_replication::Channel;
 use highwater_tiering::checkpointer::messages as checkpoint;
-use highwater_transactions::call::Envelope;
 use serde::{Deserialize, Serialize};
 
+use crate::base::envelope::Envelope;
 use crate::core::Core;
 
 /// An [`Envelope`] begins with the number of a core, which is never one of these.
@@ -28,7 +28,8 @@ pub enum NodeCall<'a> {
     /// A change for the controller and its reply, with the sender's ticket. Both are JSON.
     Change(u64, Cow<'a, Change>),
     Changed(u64, Reply),
-    Transaction(Envelope),
+    /// To the leader of a partition, or its reply.
+    Leader(Envelope),
     /// A part of a document between two consoles.
     Console(Vec<u8>),
     /// Since cluster version 6.
@@ -61,7 +62,7 @@ impl NodeCall<'_> {
             }
             NodeCall::Change(ticket, change) => (Channel::Request(*ticket), json(change)),
             NodeCall::Changed(ticket, reply) => (Channel::Reply(*ticket), json(reply)),
-            NodeCall::Transaction(envelope) => {
+            NodeCall::Leader(envelope) => {
                 let mut bytes = Vec::with_capacity(128);
                 envelope.encode(&mut bytes);
                 (Channel::Data, bytes)
@@ -99,7 +100,7 @@ impl NodeCall<'_> {
                     .map_err(|flaw| format!("invalid message of a checkpoint: {flaw:?}"))
             }
             Channel::Data => Envelope::decode(bytes)
-                .map(NodeCall::Transaction)
+                .map(NodeCall::Leader)
                 .map_err(|error| error.to_string()),
         }
     }

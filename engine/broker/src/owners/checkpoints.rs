@@ -134,7 +134,7 @@ fn send(cx: &mut Context<'_>, to: NodeId, envelope: Envelope) {
     if !cx.core.stop.is_active() {
         return;
     }
-    if let Some(intercepted) = &mut cx.policies.guards.calls.intercepted {
+    if let Some(intercepted) = &mut cx.policies.calls.intercepted {
         intercepted.push((to, NodeCall::Checkpoint(envelope).encode().1));
     } else if to != cx.core.node_id() {
         NodeCall::Checkpoint(envelope).send(cx.core, to);

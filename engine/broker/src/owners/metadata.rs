@@ -182,7 +182,7 @@ impl Metadata {
         }
         // These follow the image at once, and again after a backlog.
         limit_replication(cx.core);
-        cx.policies.guards.calls.redirect(cx.core);
+        cx.policies.calls.redirect(cx.core);
         logins.with(cx.core, cx.out).follow_metadata();
         cx.policies.quotas.follow_metadata(cx.core, cx.out);
         cx.notify(Event::Metadata(MetadataEvent::Applied));

@@ -184,6 +184,7 @@ impl Context<'_> {
             now: self.now,
             out: self.out,
             core: self.core,
+            calls: &mut self.policies.calls,
             guards: &mut self.policies.guards,
             queries: self.queries,
         };

@@ -39,6 +39,7 @@ use crate::base::slab::{Key, Slab};
 use crate::core::Core;
 use crate::core::gather::Gathers;
 use crate::parts::query::Queries;
+use crate::policies::calls::Calls;
 use crate::policies::guards::Guards;
 
 /// The actions that a coordinator has requested.
@@ -182,6 +183,7 @@ pub struct HostContext<'a> {
     pub now: Now,
     pub out: &'a mut Outbox<Message>,
     pub core: &'a mut Core,
+    pub calls: &'a mut Calls,
     pub guards: &'a mut Guards,
     pub queries: &'a mut Queries,
 }

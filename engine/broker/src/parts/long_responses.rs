@@ -280,12 +280,12 @@ impl LongResponses {
 
         let response = &mut self.line[at];
         let parts = response.rest.next_queries(core, &response.request);
-        let guards = &mut policies.guards;
         let mut cx = HostContext {
             now,
             out,
             core,
-            guards,
+            calls: &mut policies.calls,
+            guards: &mut policies.guards,
             queries,
         };
         if response.rest.ask(coordinators, &mut cx, &response.request) {

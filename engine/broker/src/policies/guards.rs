@@ -2,7 +2,6 @@
 //!
 //! A producer has an entry only while a verification waits, or its transaction is verified or open.
 
-pub mod calls;
 pub mod inquiries;
 pub mod restored_ends;
 
@@ -16,9 +15,10 @@ use highwater_store::LogId;
 use highwater_transactions::call::Call;
 use highwater_transactions::guard::{Guard, Stamp};
 
+use crate::base::envelope::LeaderCall;
 use crate::base::message::ReplyTo;
 use crate::core::Core;
-use crate::policies::guards::calls::{Caller, Calls, Purpose};
+use crate::policies::calls::{Caller, Calls, Purpose};
 use crate::policies::guards::inquiries::Inquiries;
 
 /// How long writes wait for a verification: longer than a failover, and than the coordinator holds a call.
@@ -59,24 +59,14 @@ pub struct Uncommitted {
 }
 
 /// What the partition leaders of one core know of transactions in progress.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Guards {
-    pub calls: Calls,
     entries: BTreeMap<(LogId, i64), Entry>,
     pub markers: BTreeMap<LogId, VecDeque<Uncommitted>>,
     pub inquiries: Inquiries,
 }
 
 impl Guards {
-    pub fn new(seed: u64) -> Guards {
-        Guards {
-            calls: Calls::new(seed),
-            entries: BTreeMap::new(),
-            markers: BTreeMap::new(),
-            inquiries: Inquiries::default(),
-        }
-    }
-
     pub fn are_of_other_epoch(&self, log: LogId, epoch: Epoch) -> bool {
         self.entries
             .range((log, i64::MIN)..=(log, i64::MAX))
@@ -122,7 +112,7 @@ impl Guards {
     }
 
     /// Asks the coordinator, unless that is under way.
-    pub fn verify(&mut self, core: &Core, now: Now, log: LogId, claim: Claim) {
+    pub fn verify(&mut self, core: &Core, calls: &mut Calls, now: Now, log: LogId, claim: Claim) {
         let producer = claim.producer;
         if self.with_guard(core, log, producer.id, |entry, _| {
             entry.tickets.contains_key(&producer.epoch)
@@ -140,9 +130,9 @@ impl Guards {
             claim,
             partition: (key.topic_id, key.partition.0),
         };
-        let ticket = self.calls.begin(
+        let ticket = calls.begin(
             to,
-            call,
+            LeaderCall::Transaction(call),
             Purpose::Verify {
                 log,
                 producer,

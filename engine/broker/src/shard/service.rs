@@ -28,9 +28,9 @@ use crate::core::freshness::excludes_connection;
 use crate::owners::cluster::discovery;
 use crate::owners::cluster::discovery::follow_nodes;
 use crate::owners::counters::counters_with;
+use crate::owners::leader_calls;
 use crate::owners::logins::note_failed_handshake;
 use crate::owners::offline::announce_offline;
-use crate::owners::transactions;
 use crate::parts::host::{Event, MetadataEvent};
 use crate::parts::queues::mail::QueueMail;
 use crate::policies::guards::inquiries;
@@ -375,7 +375,12 @@ impl Service for Shard {
         self.split(now, out).1.fetch(Fetches::expire);
         self.produces.expire(&mut self.core, now, out);
         self.split(now, out).1.notify(Event::Tick);
-        inquiries::tick(&self.core, &mut self.policies.guards, now);
+        inquiries::tick(
+            &self.core,
+            &mut self.policies.guards,
+            &mut self.policies.calls,
+            now,
+        );
         self.core.unpacking.wake(now);
         self.policies.compaction.tick(&mut self.core, now, out);
         self.core.connections.close_idle(now, out);
@@ -410,7 +415,7 @@ impl Service for Shard {
             core.store.next_deadline_ns(),
             self.coordinators.deadline_ns(),
             self.queues.deadline_ns,
-            self.policies.guards.calls.deadline_ns(),
+            self.policies.calls.deadline_ns(),
             self.policies.guards.inquiries.deadline_ns(),
             core.unpacking.deadline_ns(),
             self.policies.compaction.deadline_ns(core),
@@ -443,7 +448,7 @@ impl Service for Shard {
         if cx.queues.deadline_ns.is_some_and(|it| now.reached(it)) {
             cx.queues.run(now, cx.core, cx.policies, cx.queries, cx.out);
         }
-        transactions::end_turn(&mut cx);
+        leader_calls::end_turn(&mut cx);
         owners.metadata.changes.end_turn(&mut cx);
         if let Some(node) = &mut owners.metadata.node {
             node.end_turn(&mut cx);

@@ -24,7 +24,7 @@ impl Shard {
 
     /// Even a few markers take several slices.
     pub fn shorten_call_slices(&mut self) {
-        self.policies.guards.calls.slice_calls = 2;
+        self.policies.calls.slice_calls = 2;
     }
 
     /// The memory of the transactional ids that this core coordinates.
@@ -44,20 +44,13 @@ impl Shard {
 
     /// From now on calls and replies are kept instead of sent. Returns those kept, with their destinations.
     pub fn intercept_calls(&mut self) -> Vec<(NodeId, Vec<u8>)> {
-        std::mem::take(
-            self.policies
-                .guards
-                .calls
-                .intercepted
-                .get_or_insert_default(),
-        )
+        std::mem::take(self.policies.calls.intercepted.get_or_insert_default())
     }
 
     /// Whether [`Shard::intercept_calls`] would return anything.
     #[must_use]
     pub fn has_intercepted_calls(&self) -> bool {
         self.policies
-            .guards
             .calls
             .intercepted
             .as_ref()

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use highwater_base::allowance::NodeLimit;
 use highwater_base::coordinator::{Ticket, WriteId};
 use highwater_base::prng::Prng;
-use highwater_base::transaction::{Claim, Outcome, ProducerEpoch, Protocol};
-use highwater_base::{BatchHeader, CoreId, ErrorCode, Now, Offset, TopicId};
-use highwater_transactions::call::{Body, Call, Envelope, Inquiry, Verdict};
+use highwater_base::transaction::{Outcome, ProducerEpoch, Protocol};
+use highwater_base::{BatchHeader, ErrorCode, Now, Offset, TopicId};
+use highwater_transactions::call::{Call, Inquiry, Verdict};
 use highwater_transactions::guard::{Guard, Stamp};
 use highwater_transactions::{
     Action, Config, Coordinator, Limits, Order, Output, Record, Request, Response, State,
@@ -286,83 +286,18 @@ fn late_calls_are_ignored() {
 
 #[test]
 fn whatever_decodes_survives_a_round_trip() {
-    let ((mut host, producer), mut prng) = (Host::open(), Prng::new(1));
-    let (record, to) = (host.record(), (TopicId([1; 16]), 3));
+    let ((mut host, _), mut prng) = (Host::open(), Prng::new(1));
+    let record = host.record();
     assert_eq!(
         Record::decode(&record.encode()).expect("it succeeds"),
         record
     );
-    let encode = |it: &Envelope| {
-        let mut bytes = Vec::new();
-        it.encode(&mut bytes);
-        bytes
-    };
-    let claim = Claim {
-        transactional_id: Arc::from("a"),
-        producer,
-        protocol: Protocol::V2,
-    };
-    let mut samples = vec![record.encode()];
-    for call in [
-        Call::Inquire(Inquiry {
-            producer,
-            partition: to,
-            is_suspect: true,
-        }),
-        Call::Verify {
-            claim,
-            partition: to,
-        },
-        Call::Mark {
-            producer,
-            outcome: Outcome::Commit,
-            stamp: Stamp::default(),
-            decided_ms: None,
-        },
-        Call::Mark {
-            producer,
-            outcome: Outcome::Abort,
-            stamp: Stamp::default(),
-            decided_ms: Some(7),
-        },
-    ] {
-        let envelope = Envelope {
-            core: CoreId(1),
-            ticket: 5,
-            body: Body::Call {
-                to,
-                leader_epoch: 2,
-                call,
-            },
-        };
-        assert_eq!(
-            Envelope::decode(&encode(&envelope)).expect("it succeeds"),
-            envelope
-        );
-        samples.push(encode(&envelope));
-    }
-    for verdict in [
-        Verdict::Unknown,
-        Verdict::Open,
-        Verdict::Ended(Outcome::Abort),
-        Verdict::Ended(Outcome::Commit),
-    ] {
-        let envelope = Envelope {
-            core: CoreId(1),
-            ticket: 5,
-            body: Body::Verdict(verdict),
-        };
-        assert_eq!(Envelope::decode(&encode(&envelope)).ok(), Some(envelope));
-    }
-    for mut bytes in samples.into_iter().cycle().take(30_000) {
+    for mut bytes in std::iter::repeat_n(record.encode(), 10_000) {
         let length = bytes.len() as u64;
         bytes[prng.below(length) as usize] = prng.next_u64() as u8;
         bytes.truncate(prng.below(4 * length) as usize);
         if let Ok(it) = Record::decode(&bytes) {
             assert_eq!(Record::decode(&it.encode()).expect("it succeeds"), it);
-        }
-        if let Ok(it) = Envelope::decode(&bytes) {
-            assert_eq!(Envelope::decode(&encode(&it)).expect("it succeeds"), it);
         }
     }
 }

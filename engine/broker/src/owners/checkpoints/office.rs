@@ -74,7 +74,7 @@ impl Office {
                 mandate.term,
                 Timing::of(cx.core.tiers.config()),
             ),
-            ticket: cx.policies.guards.calls.unique(),
+            ticket: cx.policies.calls.unique(),
             wants_survey: false,
             surveyor: None,
             unpublished: None,

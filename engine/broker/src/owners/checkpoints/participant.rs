@@ -122,7 +122,7 @@ impl Participant {
         let coordinator = cx.coordinators.transactions.coordinator();
         let is_writing = |index: &u32| coordinator.is_writing_commit(*index);
         let unmarked = || {
-            let markers = cx.policies.guards.calls.commit_markers();
+            let markers = cx.policies.calls.commit_markers();
             markers.map(|(topic, partition)| Key {
                 topic: topic.0,
                 partition: partition as u32,

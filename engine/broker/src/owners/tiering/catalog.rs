@@ -89,7 +89,7 @@ impl Publisher {
         let image = &cx.core.image;
         let Some(owner) = image.tiers.owner else {
             let mut owner = [0; 16];
-            Prng::new(cx.policies.guards.calls.unique()).fill(&mut owner);
+            Prng::new(cx.policies.calls.unique()).fill(&mut owner);
             return vec![TierRecord::Owner {
                 owner,
                 phase: Phase::Unclaimed,

@@ -4,13 +4,13 @@ use highwater_base::mutants::mutant;
 use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
 use highwater_base::{ErrorCode, Offset, Timestamp};
 use highwater_store::LogId;
-use highwater_transactions::call::Body;
 use highwater_transactions::guard::Stamp;
 
+use crate::base::envelope::Body;
 use crate::base::message::{QueryResult, ReplyTo};
 use crate::parts::context::Context;
 use crate::parts::host::LogEvent;
-use crate::policies::guards::calls::Caller;
+use crate::policies::calls::Caller;
 use crate::policies::guards::{Sender, Uncommitted, inquiries};
 
 /// A coordinator's marker is appended even where nothing is open, because it carries both epochs.
@@ -180,7 +180,7 @@ pub fn fail(cx: &mut Context<'_>, log: LogId, code: ErrorCode) {
 
 fn reply(cx: &mut Context<'_>, sender: Sender, result: Result<(), ErrorCode>) {
     match sender {
-        Sender::Coordinator(caller) => cx.policies.guards.calls.reply(
+        Sender::Coordinator(caller) => cx.policies.calls.reply(
             cx.core,
             caller,
             Body::Reply(result.map(|()| Stamp::default())),

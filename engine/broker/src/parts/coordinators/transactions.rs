@@ -23,11 +23,12 @@ use highwater_transactions::{
 };
 
 use crate::base::client_state;
+use crate::base::envelope::LeaderCall;
 use crate::base::message::Message;
 use crate::core::Core;
 use crate::parts::host::requests::asks;
 use crate::parts::host::{Coordinator, Host, HostContext, Input, MetadataEvent};
-use crate::policies::guards::calls::Purpose;
+use crate::policies::calls::Purpose;
 
 /// About a megabyte, which a new coordinator loads in a few milliseconds.
 const REWRITE_RECORDS_MIN: usize = 5000;
@@ -126,9 +127,10 @@ impl Coordinator for TransactionCoordinator {
                     from: it.from,
                     metadata_end: it.metadata_end,
                 };
-                cx.guards.calls.begin(it.to, it.call, purpose);
+                cx.calls
+                    .begin(it.to, LeaderCall::Transaction(it.call), purpose);
             }
-            Order::Cancel(partition) => cx.guards.calls.cancel_markers_of(partition),
+            Order::Cancel(partition) => cx.calls.cancel_markers_of(partition),
             Order::Confirm(ticket, request) => host.confirm_first(cx, ticket, request),
             Order::ProducerIds => {
                 let request = Message::ChangeFor(Self::TOPIC, Box::new(Change::ProducerIds));

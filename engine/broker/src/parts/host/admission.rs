@@ -31,7 +31,8 @@ impl<C: Coordinator> Host<C> {
                     return self.reject(ticket, &request, ErrorCode::InvalidProducerEpoch);
                 }
                 Access::Unverified => {
-                    cx.guards.verify(cx.core, cx.now, log, claim.clone());
+                    cx.guards
+                        .verify(cx.core, cx.calls, cx.now, log, claim.clone());
                     return self.unverified.push((log, ticket, request));
                 }
             }

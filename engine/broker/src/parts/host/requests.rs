@@ -17,7 +17,7 @@ use crate::core::access::Permit;
 use crate::core::gather::{Finish, Gather, Replies};
 use crate::core::{Core, Encoder};
 use crate::parts::host::HostContext;
-use crate::policies::guards::calls::Caller;
+use crate::policies::calls::Caller;
 
 /// The responses of a rebalance that one turn sends. Each is a write to another socket.
 pub(super) const SLICE_RESPONSES: usize = 32;

@@ -111,6 +111,7 @@ impl Produces {
         {
             policies.guards.verify(
                 core,
+                &mut policies.calls,
                 now,
                 log,
                 Claim {

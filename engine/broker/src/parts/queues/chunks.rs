@@ -9,8 +9,8 @@ use highwater_base::mutants::mutant;
 use highwater_base::record_batch::batches_in;
 use highwater_base::{BufferSlice, Epoch, ErrorCode, Now, Offset};
 use highwater_store::{LogId, Lookup};
-use highwater_transactions::call::Address;
 
+use crate::base::envelope::Address;
 use crate::base::reads::PendingRead;
 use crate::core::Core;
 use crate::core::reader::{self, Batches, Read, Seek};

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use highwater_base::Timestamp;
 use highwater_groups::{Cause, DeadLetter};
-use highwater_transactions::call::Address;
 use highwater_wire::records::{Record, RecordBatchBuilder};
+
+use crate::base::envelope::Address;
 
 /// A batch takes no further letter beyond this size.
 const BATCH_BYTES: usize = 256 << 10;

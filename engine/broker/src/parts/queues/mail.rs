@@ -9,14 +9,14 @@ use highwater_base::{CoreId, ErrorCode, Now, SharedSlice};
 use highwater_groups::{Acknowledgement, Acquired, Holder, QueueCall, Rejection, has_group_bytes};
 use highwater_port::{ConnectionId, Outbox};
 use highwater_security::authorizer::Subject;
-use highwater_transactions::call::{Address, Call};
 
+use crate::base::envelope::{Address, LeaderCall};
 use crate::base::message::{Message, QueryResult};
 use crate::base::request::Request;
 use crate::core::Core;
 use crate::parts::query::Queries;
 use crate::policies::Policies;
-use crate::policies::guards::calls::Purpose;
+use crate::policies::calls::Purpose;
 
 /// A ShareFetch, or a ShareAcknowledge, which wants no records.
 pub struct ShareRequest {
@@ -156,9 +156,8 @@ impl QueueContext<'_> {
         };
         let ticket = self
             .policies
-            .guards
             .calls
-            .begin(to, Call::Opaque(call.encode()), purpose);
+            .begin(to, LeaderCall::Queue(call.clone()), purpose);
         self.post.awaited.insert(ticket, awaited);
     }
 

@@ -1,8 +1,8 @@
 //! Collects the high-water marks of partitions on any node, for the lag of a share group.
 
 use highwater_groups::QueueCall;
-use highwater_transactions::call::Address;
 
+use crate::base::envelope::Address;
 use crate::base::slab::{Key, Slab};
 use crate::parts::queues::mail::{Awaited, LogEnds, Measured, QueueContext};
 

@@ -16,8 +16,8 @@ use highwater_groups::{DeliveryState, Holder, Lock, QueueCall, Window};
 use highwater_meta::config::group::{self, by_duration_ms};
 use highwater_meta::internal_topics::OFFSETS;
 use highwater_store::LogId;
-use highwater_transactions::call::Address;
 
+use crate::base::envelope::Address;
 use crate::base::message::QueryResult;
 use crate::base::partition_table::Owner;
 use crate::base::timestamp_lookup::{TimeSearch, Wanted};
@@ -102,7 +102,7 @@ impl Queue {
             group: Arc::clone(&group),
             partition,
             leader_epoch,
-            lease: cx.policies.guards.calls.unique() as i64,
+            lease: cx.policies.calls.unique() as i64,
         };
         let queue = Queue {
             id,

@@ -16,8 +16,8 @@ use highwater_meta::config::group::DEAD_LETTER_TOPIC;
 use highwater_port::ConnectionId;
 use highwater_security::acl::{Operation, ResourceType};
 use highwater_security::authorizer::Mode;
-use highwater_transactions::call::Address;
 
+use crate::base::envelope::Address;
 use crate::base::partition_table::Owner;
 use crate::core::Core;
 use crate::parts::queues::mail::{

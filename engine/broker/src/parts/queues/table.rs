@@ -7,8 +7,8 @@ use highwater_base::account::{Account, Need};
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::Holder;
 use highwater_store::LogId;
-use highwater_transactions::call::Address;
 
+use crate::base::envelope::Address;
 use crate::core::Core;
 use crate::parts::queues::mail::{Alarms, QueueContext, QueueMail, ToQueue, ToSession};
 use crate::parts::queues::queue::{Queue, Readers, led_log};

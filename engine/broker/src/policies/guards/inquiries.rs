@@ -16,9 +16,10 @@ use highwater_store::{LogId, PartitionKey};
 use highwater_transactions::STATE_TOPIC;
 use highwater_transactions::call::{Call, Inquiry, Verdict};
 
-use super::calls::Purpose;
+use crate::base::envelope::LeaderCall;
 use crate::base::log_facts::{Leadership, Tenant};
 use crate::core::Core;
+use crate::policies::calls::{Calls, Purpose};
 use crate::policies::guards::Guards;
 
 /// Between two visits of a log, and between two inquiries about one transaction.
@@ -171,16 +172,16 @@ fn lost_end(core: &Core, log: LogId) -> Option<Offset> {
 }
 
 /// Visits the logs that are due.
-pub fn tick(core: &Core, guards: &mut Guards, now: Now) {
+pub fn tick(core: &Core, guards: &mut Guards, calls: &mut Calls, now: Now) {
     for _ in 0..VISITS_PER_TURN_MAX {
         match guards.inquiries.visits.first() {
-            Some(&(at_ns, log)) if now.reached(at_ns) => visit(core, guards, now, log),
+            Some(&(at_ns, log)) if now.reached(at_ns) => visit(core, guards, calls, now, log),
             _ => return,
         }
     }
 }
 
-fn visit(core: &Core, guards: &mut Guards, now: Now, log: LogId) {
+fn visit(core: &Core, guards: &mut Guards, calls: &mut Calls, now: Now, log: LogId) {
     if core.logs[log].leadership != Leadership::Leads
         || !core.stop.is_active()
         || !may_have_transactions(core, guards, log)
@@ -219,7 +220,7 @@ fn visit(core: &Core, guards: &mut Guards, now: Now, log: LogId) {
                 partition: (key.topic_id, key.partition.0),
                 is_suspect,
             };
-            ask(core, guards, now, log, inquiry, &mut watched);
+            guards.inquiries.calls += ask(core, calls, now, log, inquiry, &mut watched);
         }
         next_ns = next_ns.min(watched.ask_at_ns);
         transactions.insert(producer_id, watched);
@@ -228,14 +229,15 @@ fn visit(core: &Core, guards: &mut Guards, now: Now, log: LogId) {
     guards.inquiries.schedule(log, next_ns).transactions = transactions;
 }
 
+/// Returns how many calls it has begun.
 fn ask(
     core: &Core,
-    guards: &mut Guards,
+    calls: &mut Calls,
     now: Now,
     log: LogId,
     inquiry: Inquiry,
     watched: &mut Watched,
-) {
+) -> usize {
     watched.ask_at_ns = now.plus_ms(if inquiry.is_suspect {
         TIMEOUT_MS
     } else {
@@ -243,7 +245,7 @@ fn ask(
     });
     // A lost topic may still be restored, with the decision in it.
     let Some(topic) = core.image.topic_by_name(STATE_TOPIC) else {
-        return;
+        return 0;
     };
     let coordinators = watched
         .coordinator
@@ -257,14 +259,14 @@ fn ask(
             },
             until_ns: now.plus_ms(TIMEOUT_MS),
         };
-        guards.calls.begin(
+        calls.begin(
             (topic.id, coordinator as i32),
-            Call::Inquire(inquiry),
+            LeaderCall::Transaction(Call::Inquire(inquiry)),
             purpose,
         )
     });
     watched.tickets = tickets.collect();
-    guards.inquiries.calls += watched.tickets.len();
+    watched.tickets.len()
 }
 
 /// One call of an inquiry.

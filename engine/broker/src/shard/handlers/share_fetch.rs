@@ -7,12 +7,12 @@ use highwater_base::partitioning::partition_of_key;
 use highwater_base::{CoreId, ErrorCode};
 use highwater_groups::{GroupKind, Rejection};
 use highwater_meta::config::group::RENEWS;
-use highwater_transactions::call::Address;
 use highwater_wire::share_acknowledge::ShareAcknowledgeRequest;
 use highwater_wire::share_fetch::ShareFetchRequest;
 use highwater_wire::{ApiKey, DecodeError};
 
 use super::{Handled, check_entries};
+use crate::base::envelope::Address;
 use crate::base::request::Arrived;
 use crate::core::Core;
 use crate::parts::context::Context;

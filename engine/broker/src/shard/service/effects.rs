@@ -20,9 +20,9 @@ use crate::base::{client_state, quarantine};
 use crate::core::Core;
 use crate::core::calls::{NodeCall, Reply};
 use crate::core::format;
+use crate::owners::leader_calls;
 use crate::owners::metadata::Applied;
 use crate::owners::replicas::{leadership, reports};
-use crate::owners::transactions;
 use crate::owners::transactions::markers;
 use crate::parts::context::Context;
 use crate::parts::fetch::damage::report_damage;
@@ -55,7 +55,7 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
         }
         Effect::Call(from, channel, bytes) => handle_call(owners, cx, from, channel, &bytes),
         Effect::Reached(node) => {
-            cx.policies.guards.calls.resend_to(node);
+            cx.policies.calls.resend_to(node);
             cx.core.cluster_view().reach(node);
             metadata
                 .node
@@ -113,7 +113,7 @@ fn handle_call(
                 .submit(cx, Origin { node, core, ticket }, change.into_owned());
         }
         Ok(NodeCall::Changed(ticket, it)) => metadata.node().forwarding.receive(cx, ticket, Ok(it)),
-        Ok(NodeCall::Transaction(envelope)) => transactions::route(cx, from, envelope),
+        Ok(NodeCall::Leader(envelope)) => leader_calls::route(cx, from, envelope),
         Ok(NodeCall::Checkpoint(envelope)) => owners.checkpoints.receive(cx, from, envelope),
         Ok(NodeCall::Console(part)) => owners.inbox.push(from, part),
         Err(error) => {

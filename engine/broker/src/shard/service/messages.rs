@@ -10,7 +10,7 @@ use highwater_tiering::host::{Done, Input};
 
 use crate::base::message::Message;
 use crate::base::request::Request;
-use crate::owners::transactions;
+use crate::owners::leader_calls;
 use crate::parts::host::Event;
 use crate::parts::queues::mail::QueueMail;
 use crate::shard::Shard;
@@ -40,7 +40,7 @@ impl Shard {
                 .produces
                 .append_for(core, policies, now, from, forward, out),
             Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
-            Message::CallSlice => policies.guards.calls.resume(),
+            Message::CallSlice => policies.calls.resume(),
             Message::Unpack => core.unpacking.is_scheduled = false,
             Message::LongResponse => self.split(now, out).1.step_long_response(),
             Message::SliceResponses(it) => self.long_responses.resume(core, it, out),
@@ -62,7 +62,7 @@ impl Shard {
             Message::Queue(it) => self.queues.receive(*it.downcast().expect("queues send it")),
             Message::Found(id, result) => self.queues.receive(QueueMail::Found(id, result)),
             Message::Call(node, envelope) => {
-                transactions::receive(&mut self.split(now, out).1, node, *envelope)
+                leader_calls::receive(&mut self.split(now, out).1, node, *envelope)
             }
             Message::RaiseFormat(version) => core.store.raise_format(version),
             Message::FormatRaised(version) => self.note_format(now, version, out),

@@ -8,7 +8,7 @@ use highwater_transactions::{Action, Request};
 
 use super::*;
 use crate::parts::host::Input;
-use crate::policies::guards::calls::Caller;
+use crate::policies::calls::Caller;
 use crate::policies::guards::{Access, restored_ends};
 use crate::shard::Shard;
 use crate::testing::{TestNode, batch};

@@ -3,13 +3,13 @@
 use highwater_base::{BatchHeader, ErrorCode};
 use highwater_groups::{DeliveryState, QueueCall, ShareCommand};
 use highwater_store::LogId;
-use highwater_transactions::call::Body;
 
+use crate::base::envelope::Body;
 use crate::base::log_facts::Tenant;
 use crate::parts::context::Context;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::Ask;
-use crate::policies::guards::calls::Caller;
+use crate::policies::calls::Caller;
 use crate::policies::guards::{Sender, Uncommitted};
 
 /// Whether the caller has to see an error, instead of repeating the call.
@@ -24,9 +24,9 @@ pub(super) fn perform(
     cx: &mut Context<'_>,
     caller: Caller,
     log: LogId,
-    bytes: &[u8],
+    call: QueueCall,
 ) -> Result<(), ErrorCode> {
-    let (group, command) = match QueueCall::decode(bytes).map_err(|_| ErrorCode::InvalidRequest)? {
+    let (group, command) = match call {
         QueueCall::Load {
             group,
             partition,
@@ -48,11 +48,8 @@ pub(super) fn perform(
         QueueCall::Append(batch) => return append(cx, caller, log, &batch),
         QueueCall::End => {
             cx.core.check_knows_end(log)?;
-            let body = Body::Opaque(cx.core.store.committed_end(log).0.to_be_bytes().into());
-            cx.policies
-                .guards
-                .calls
-                .reply(cx.core, caller, body, cx.out);
+            let body = Body::Data(cx.core.store.committed_end(log).0.to_be_bytes().into());
+            cx.policies.calls.reply(cx.core, caller, body, cx.out);
             return Ok(());
         }
     };
@@ -63,12 +60,10 @@ pub(super) fn perform(
         ask::Share(group.to_string(), command).request(),
         |cx, caller, answer| {
             let body = match ask::Share::response(answer) {
-                Ok(states) => {
-                    Body::Opaque(states.values().flat_map(DeliveryState::encode).collect())
-                }
+                Ok(states) => Body::Data(states.values().flat_map(DeliveryState::encode).collect()),
                 Err(code) => Body::Reply(Err(code)),
             };
-            cx.guards.calls.reply(cx.core, caller, body, cx.out);
+            cx.calls.reply(cx.core, caller, body, cx.out);
         },
     );
     Ok(())

@@ -1,4 +1,5 @@
-//! The calls of this core that have no result yet, and the way of a call or reply to another core.
+//! Calls to the leaders of partitions, for transactions and queues: those of this core that have no result
+//! yet, and the way of a call or reply to another core.
 //!
 //! A call goes to the node and leader epoch that the metadata names, over any link that this core has to
 //! that node; the core that receives it passes it on. It is repeated after silence, after an error, and at
@@ -12,12 +13,13 @@ use highwater_base::transaction::{Outcome, ProducerEpoch};
 use highwater_base::{CoreId, NodeId, Now, PartitionIndex};
 use highwater_port::Outbox;
 use highwater_store::LogId;
-use highwater_transactions::call::{Address, Body, Call, Envelope};
+use highwater_transactions::call::Call;
 
-use super::inquiries::Asked;
+use crate::base::envelope::{Address, Body, Envelope, LeaderCall};
 use crate::base::message::Message;
 use crate::core::Core;
 use crate::core::calls::NodeCall;
+use crate::policies::guards::inquiries::Asked;
 
 /// How long a call waits for its reply, and the longest pause after an error.
 const SILENCE_MS: u64 = 500;
@@ -60,7 +62,7 @@ pub enum Purpose {
 #[derive(Debug)]
 struct Outstanding {
     to: Address,
-    call: Call,
+    call: LeaderCall,
     purpose: Purpose,
     /// With the leader epoch.
     sent_to: Option<(NodeId, i32)>,
@@ -68,7 +70,7 @@ struct Outstanding {
     backoff_ms: u64,
 }
 
-/// See the module.
+/// The calls of this core that wait for a reply.
 #[derive(Debug)]
 pub struct Calls {
     outstanding: BTreeMap<u64, Outstanding>,
@@ -97,7 +99,7 @@ impl Calls {
     }
 
     /// The call leaves at the end of the turn, or in a later slice if many are due.
-    pub fn begin(&mut self, to: Address, call: Call, purpose: Purpose) -> u64 {
+    pub fn begin(&mut self, to: Address, call: LeaderCall, purpose: Purpose) -> u64 {
         self.next_ticket += 1;
         self.outstanding.insert(
             self.next_ticket,
@@ -114,13 +116,13 @@ impl Calls {
         self.next_ticket
     }
 
-    #[inline]
     /// A number that this process has not used, nor probably any other.
     pub fn unique(&mut self) -> u64 {
         self.next_ticket += 1;
         self.next_ticket
     }
 
+    #[inline]
     pub fn deadline_ns(&self) -> Option<u64> {
         if self.due.is_empty() || self.is_paused {
             None
@@ -172,10 +174,10 @@ impl Calls {
         self.outstanding.values().filter_map(|outstanding| {
             let is_commit = matches!(
                 outstanding.call,
-                Call::Mark {
+                LeaderCall::Transaction(Call::Mark {
                     outcome: Outcome::Commit,
                     ..
-                }
+                })
             );
             is_commit.then_some(outstanding.to)
         })
@@ -281,7 +283,7 @@ impl Calls {
             return false;
         }
         if let Some(intercepted) = &mut self.intercepted {
-            intercepted.push((node, NodeCall::Transaction(envelope).encode().1));
+            intercepted.push((node, NodeCall::Leader(envelope).encode().1));
             return true;
         }
         if node == core.node_id() {
@@ -291,7 +293,7 @@ impl Calls {
             );
             return true;
         }
-        NodeCall::Transaction(envelope).send(core, node)
+        NodeCall::Leader(envelope).send(core, node)
     }
 }
 
@@ -320,7 +322,7 @@ pub fn destination(core: &Core, envelope: &Envelope) -> CoreId {
             .topic(topic)
             .filter(|it| (partition as u32) < it.partitions)
             .and_then(|it| core.image.core_of(it, partition as u32, core.cores)),
-        Body::Reply(_) | Body::Verdict(_) | Body::Opaque(_) => Some(envelope.core),
+        Body::Reply(_) | Body::Verdict(_) | Body::Data(_) => Some(envelope.core),
     };
     owner
         .filter(|it| usize::from(it.0) < core.cores)
