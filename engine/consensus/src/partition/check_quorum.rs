@@ -20,7 +20,8 @@ impl Leader {
     fn can_commit(&self, me: NodeId) -> bool {
         let follows = |node: &&NodeId| {
             let progress = self.progress(**node);
-            **node == me || progress.is_some_and(|it| it.matched.is_some() && !it.is_outbid)
+            **node == me
+                || progress.is_some_and(|it| it.matched.is_some() && it.outbid_by.is_none())
         };
         let mut quorums = std::iter::once(&self.quorum).chain(self.voters.second_quorum());
         quorums.all(|it| it.voters().iter().filter(follows).count() >= it.commit_size())
@@ -104,6 +105,30 @@ mod tests {
         let mut out = Vec::new();
         replica.check_quorum(is_detached, &mut out);
         out
+    }
+
+    #[test]
+    fn a_new_controller_hears_of_a_follower_that_has_promised_a_later_epoch() {
+        let (mut replica, mut out) = (leader(false), Vec::new());
+        let (epoch, promised) = (EPOCH, Epoch(2));
+        replica.receive(
+            &LOG,
+            node(2),
+            Message::Outbid { epoch, promised },
+            &mut Vec::new(),
+        );
+
+        let quorum = Quorum::new([1, 2, 3].map(NodeId).to_vec(), 1);
+        replica.assign(
+            0,
+            &LOG,
+            &Assignment::new(EPOCH, Some(node(1)), quorum),
+            &mut out,
+        );
+        assert!(
+            out.contains(&Output::Notice(Notice::Abandoned { epoch, promised })),
+            "{out:?}"
+        );
     }
 
     #[test]

@@ -63,7 +63,7 @@ pub(crate) struct Progress {
     pub durable: Offset,
     stuck_since_ns: Option<u64>,
     /// It has promised a later epoch.
-    pub is_outbid: bool,
+    pub outbid_by: Option<Epoch>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -104,7 +104,7 @@ impl Progress {
             held_until_ns: 0,
             durable: Offset::ZERO,
             stuck_since_ns: None,
-            is_outbid: false,
+            outbid_by: None,
         }
     }
 

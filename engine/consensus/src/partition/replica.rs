@@ -215,6 +215,15 @@ impl Replica {
         };
         if follows {
             self.change_voters(now_ns, log, assignment, out);
+            // A follower says only once that it has left, and the controller that heard of it may be gone.
+            if let Some(promised) = self
+                .led_progress()
+                .iter()
+                .filter_map(|it| it.outbid_by)
+                .max()
+            {
+                out.push(Output::Notice(Notice::Abandoned { epoch, promised }));
+            }
             return;
         }
         self.rest(out);
@@ -368,7 +377,7 @@ impl Replica {
                 if self.leads() == Some(epoch) && promised > epoch {
                     self.progress_mut(from.node)
                         .into_iter()
-                        .for_each(|it| it.is_outbid = true);
+                        .for_each(|it| it.outbid_by = Some(promised));
                     out.push(Output::Notice(Notice::Abandoned { epoch, promised }));
                 }
             }
