@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use highwater_base::{NodeId, Now};
+use highwater_membership::Cluster;
 use highwater_membership::version::CONTROL_LANE;
 
 use crate::effect::{Effect, Mail, Step};
@@ -36,6 +37,7 @@ struct Connectivity {
     is_informed: bool,
     /// Its disk or a core does not keep up: what it has not applied it may not apply for long.
     is_unhealthy: bool,
+    /// And most racks.
     reaches_most_nodes: bool,
     has_attached_neighbor: bool,
 }
@@ -90,6 +92,17 @@ impl Isolation {
     }
 }
 
+/// The voters are spread over three racks or more. So the others may have a controller even if one rack has
+/// most of the nodes.
+fn reaches_most_racks(cluster: &Cluster, is_reached: impl Fn(NodeId) -> bool) -> bool {
+    let nodes = || cluster.nodes().map(|it| &it.registration);
+    let all = BTreeSet::from_iter(nodes().filter_map(|it| it.rack.as_deref()));
+    let reached = nodes()
+        .filter(|it| is_reached(it.node))
+        .filter_map(|it| it.rack.as_deref());
+    all.len() < 3 || 2 * BTreeSet::from_iter(reached).len() > all.len()
+}
+
 impl Replicator {
     /// Core 0 judges the node's contact, and tells the other cores and nodes.
     pub(crate) fn check_contact<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
@@ -101,12 +114,15 @@ impl Replicator {
             heard_ns.is_some_and(|at_ns| step.now.reached(at_ns + self.tuning.node_timeout_ns));
         let nodes = || step.cluster.nodes().map(|it| it.incarnation.node);
         let linked = || nodes().filter(|node| self.links.reaches(*node));
+        let is_reached = |node| node == self.local.me.node || self.links.reaches(node);
+        let has_controller = self.links.has_majority() && !is_forgotten;
         let connectivity = Connectivity {
-            has_controller: self.links.has_majority() && !is_forgotten,
+            has_controller,
             heard_ns,
             is_informed: control.is_informed(step.applied),
             is_unhealthy: self.health.condition.is_some(),
-            reaches_most_nodes: 2 * (1 + linked().count()) > nodes().count(),
+            reaches_most_nodes: 2 * (1 + linked().count()) > nodes().count()
+                && (has_controller || reaches_most_racks(step.cluster, is_reached)),
             has_attached_neighbor: linked().any(|node| !self.isolation.detached.contains(&node)),
         };
         if let Some(contact) = self.isolation.look(step.now, connectivity) {
