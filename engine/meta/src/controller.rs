@@ -101,6 +101,7 @@ pub struct Controller {
     /// Nodes that are gone, or not fit to lead.
     unfit_nodes: Vec<i32>,
     filling_nodes: Vec<i32>,
+    lost_nodes: Vec<i32>,
     /// The last warning about the default replication factor: clients retry, the log does not repeat.
     last_warning: String,
     mirror_reports: mirror_reports::Reports,
@@ -129,6 +130,7 @@ impl Controller {
             lost_topics: Vec::new(),
             unfit_nodes: Vec::new(),
             filling_nodes: Vec::new(),
+            lost_nodes: Vec::new(),
             last_warning: String::new(),
             mirror_reports: Default::default(),
         }

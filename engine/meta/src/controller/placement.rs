@@ -47,6 +47,11 @@ impl Controller {
         self.filling_nodes = nodes;
     }
 
+    /// Healing has given these nodes up. A new replica there would make it count them as an outage again.
+    pub fn know_lost_nodes(&mut self, nodes: Vec<i32>) {
+        self.lost_nodes = nodes;
+    }
+
     /// The best nodes for new partitions with so many replicas. They may be too few.
     fn nodes_for_new_partitions<'a>(
         &self,
@@ -67,10 +72,20 @@ impl Controller {
         };
         if spacious.len() >= factor && racks(&spacious) == racks(&fit) {
             spacious
-        } else if fit.len() >= factor {
-            fit
         } else {
-            all
+            // Every fit node gets a replica then, so that the partition has a leader if any can. Those that
+            // are missing come from further racks first, and from lost nodes last.
+            let mut unfit = all;
+            unfit.retain(|it| !fit.contains(it));
+            while fit.len() < factor && !unfit.is_empty() {
+                unfit.sort_by_key(|(node, rack)| {
+                    let has_rack_mate = fit.iter().any(|it| it.1 == *rack);
+                    (self.lost_nodes.contains(&node.0), has_rack_mate)
+                });
+                fit.push(unfit.remove(0));
+            }
+            fit.sort();
+            fit
         }
     }
 

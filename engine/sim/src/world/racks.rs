@@ -195,9 +195,12 @@ impl World {
                 let is_whole = |(_, known): (_, &Assignment)| {
                     known.former.is_empty() && known.quorum.voters().len() == known.target.factor()
                 };
-                world
-                    .needed_nodes()
-                    .is_some_and(|it| it.is_disjoint(&world.dead))
+                // Until the controller has given a node up, new topics may still get replicas there.
+                let healing = world.controller_report().and_then(|it| it.healing);
+                healing.is_some_and(|it| it.lost_nodes.len() == world.dead.len())
+                    && world
+                        .needed_nodes()
+                        .is_some_and(|it| it.is_disjoint(&world.dead))
                     && (world.controller_outside(&[]))
                         .is_some_and(|(_, it)| it.assignments().all(is_whole))
             });

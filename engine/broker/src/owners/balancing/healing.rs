@@ -92,6 +92,10 @@ impl Balancing {
         self.survey_at_ns = 0;
     }
 
+    pub fn lost_nodes(&self) -> Vec<i32> {
+        self.healing.losses.nodes.iter().map(|it| it.0).collect()
+    }
+
     /// Whether a node is lost, and other nodes have its replicas.
     pub(super) fn is_given_up(&self, node: NodeId) -> bool {
         self.healing.losses.nodes.contains(&node) && self.findings.replicas.get(&node) == Some(&0)
@@ -148,7 +152,7 @@ impl Balancing {
         highwater_balancer::Healing {
             is_on: is_on(core),
             delay_ms: delay_ms(core),
-            lost_nodes: losses.nodes.iter().map(|it| it.0).collect(),
+            lost_nodes: self.lost_nodes(),
             is_held_back: losses.is_held_back,
             partitions_left: stranded.all,
             without_leader: stranded.without_leader,

@@ -152,6 +152,8 @@ impl NodeMetadata {
         let filling = self.balancing.as_ref().map(|it| it.nodes_without_space());
         self.controller
             .know_filling_nodes(filling.unwrap_or_default());
+        let lost = self.balancing.as_ref().map(|it| it.lost_nodes());
+        self.controller.know_lost_nodes(lost.unwrap_or_default());
         if let Change::Unregister { broker } = change
             && !cx.core.image.cluster.has_replicas(NodeId(broker))
         {

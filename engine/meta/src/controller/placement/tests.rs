@@ -121,6 +121,18 @@ fn new_partitions_avoid_a_filling_disk_while_enough_nodes_remain() {
 }
 
 #[test]
+fn while_too_few_nodes_are_up_each_of_them_gets_every_new_partition() {
+    let (mut controller, mut image) = cluster_of(5);
+    controller.know_unfit_nodes(vec![1, 3, 4]);
+    controller.know_lost_nodes(vec![1, 3]);
+    run(&mut controller, &mut image, create("a", 3, &[]));
+    for partition in 0..4 {
+        let voters = voters(&image, "a", partition);
+        assert!([2, 4, 5].iter().all(|it| voters.contains(it)), "{voters:?}");
+    }
+}
+
+#[test]
 fn a_topic_waits_for_the_third_node_instead_of_having_one_replica() {
     let (mut controller, mut image) = cluster_of(2);
     controller.config.metadata_nodes = vec![1, 2, 3];
