@@ -7,11 +7,13 @@
 mod episodes;
 mod rest;
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_base::prng::Prng;
 use highwater_client::driver::Runtime;
+use highwater_tiering::format::Prefix;
 
 use super::{MS, Report, World};
 use crate::lan::Lan;
@@ -28,6 +30,9 @@ struct Operator {
     prng: Prng,
     /// The site that owns the bucket between episodes.
     production: Site,
+    /// Directories that were begun after a snapshot to which the nodes were then set back. A cluster that
+    /// cannot notice that uses their numbers again.
+    forgotten: BTreeSet<Prefix>,
 }
 
 pub(super) fn run(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
@@ -58,6 +63,7 @@ pub(super) fn run(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
         world,
         prng,
         production,
+        forgotten: BTreeSet::new(),
     };
     operator.begin();
     for left in (0..EPISODES[plan.seed as usize % EPISODES.len()]).rev() {

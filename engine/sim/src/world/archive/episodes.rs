@@ -114,11 +114,16 @@ impl Operator {
         self.work(&[&site]);
         let disks = Vec::from_iter(site.machines.clone().map(|it| self.snapshot(it)));
         let renewals = self.renewals();
+        let known = site.oracle().bucket.listed.clone();
         self.move_on();
         self.switch_off(&site);
 
         if self.renewals() >= renewals + RENEWALS_UNTIL_STALE {
             self.expect_only_reads(&site);
+        } else {
+            let listed = site.oracle().bucket.listed.clone().into_values();
+            self.forgotten
+                .extend(listed.filter(|it| known.values().all(|known| known != it)));
         }
         for (machine, disk) in disks.into_iter().enumerate() {
             *self.world.machines.disk(machine) = disk;

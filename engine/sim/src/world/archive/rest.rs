@@ -102,7 +102,10 @@ impl Operator {
                 if reason.contains("The last acceptance is void") {
                     accepted.remove(topic);
                 }
-                let may_accept = topics.contains(&topic) || reason.contains("takes no records");
+                let prefix = site.oracle().bucket.listed.get(topic).copied();
+                let is_reused = prefix.is_some_and(|it| self.forgotten.contains(&it));
+                let may_accept =
+                    topics.contains(&topic) || is_reused || reason.contains("takes no records");
                 if reason.contains("tier accept-loss") && may_accept && accepted.insert(topic) {
                     self.world.note(|| format!("{topic} has {reason}"));
                     self.accept_loss(topic);
