@@ -140,6 +140,9 @@ impl Walk<'_> {
     fn run(&mut self) -> Result<(), RecoverError> {
         let mut found = self.find_segments()?;
         self.choose_producers(&found);
+        if self.has_lost_first_files(&found) {
+            self.lose_producers_before_start(self.log.epochs.current())?;
+        }
         self.remove_below_start(&mut found)?;
         let mut kept = found.len();
         for at in 0..found.len() {
@@ -174,6 +177,16 @@ impl Walk<'_> {
             last.stage = Stage::Active;
         }
         Ok(())
+    }
+
+    /// Whether a replica lacks the segment with its log start and every snapshot, as after a rebuild. A
+    /// repair brings back the batches, but not the producers that wrote before the start.
+    fn has_lost_first_files(&self, found: &[Found]) -> bool {
+        self.log.ends.quorum() == Quorum::OfSeveral
+            && self.log_start < self.durable
+            && self.snapshot.is_none()
+            && found.first().is_none_or(|it| it.base > self.log_start)
+            && !mutant("J14")
     }
 
     /// Takes away what lies behind the end of the log, the last one first: what an interruption

@@ -277,3 +277,18 @@ fn the_only_copy_of_a_corrupt_first_segment_stays_until_its_records_are_deleted(
         assert_eq!(segments(&world).contains(&path), stays, "from {start}");
     }
 }
+
+#[test]
+fn a_replica_that_lost_its_directory_asks_for_the_producers_before_its_start() {
+    for (start, lacks) in [(0, false), (20 * RECORDS, true)] {
+        let (mut world, log, peer) = whole();
+        let deleted = world.store.delete_records(log, Offset(start));
+        deleted.expect("it is committed");
+        world.settle();
+        world.disk.remove(&directory(0)).expect("removed");
+
+        let log = restart(&mut world, Keep::All);
+        repair(&mut world, log, &peer, 7);
+        assert_eq!(world.store.lacks_producers(log), lacks);
+    }
+}
