@@ -90,7 +90,9 @@ pub(super) fn unhealthy_nodes(cx: &Context<'_>) -> Vec<i32> {
     let controller = cx.core.control().and_then(|it| it.controller());
     let nodes = cx.core.image.cluster.nodes().map(|it| it.incarnation.node);
     let unhealthy = nodes.filter(|node| {
-        cx.core.image.mode_of(*node) != NodeMode::Active
+        // A new controller gives every node a lease, even one that has been dead for long.
+        !cx.core.is_up(node.0)
+            || cx.core.image.mode_of(*node) != NodeMode::Active
             || controller.is_some_and(|it| !it.is_healthy(*node, cx.now.monotonic_ns))
     });
     unhealthy.map(|node| node.0).collect()
