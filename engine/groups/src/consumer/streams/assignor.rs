@@ -1,6 +1,7 @@
 //! The sticky assignor. Members get equally many active tasks, and no process gets a task twice.
 //!
-//! Within that, a task stays with its member, or else goes to a process that has its state.
+//! Within that, a task stays with its member, or else goes to a process that has its state. A task whose
+//! member has left goes to a process with its standby even beyond that, because a restore would take long.
 //! It runs in one step, so threads, processes and tasks are indexes, and only changed targets are built.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,6 +84,20 @@ impl TaskPlan<'_> {
         });
     }
 
+    /// Gives tasks to the emptiest of their candidates, whatever its load, and leaves the others in `open`.
+    fn insist<I: Iterator<Item = usize>>(
+        &mut self,
+        open: &mut Vec<usize>,
+        candidates: impl Fn(usize) -> I,
+    ) {
+        open.retain(|&task| {
+            let found = candidates(task).min_by_key(|it| self.loads[*it]);
+            found
+                .map(|thread| self.give(thread, task, Role::Active))
+                .is_none()
+        });
+    }
+
     fn changed_targets(
         &self,
         tasks: &[(Task, usize)],
@@ -130,6 +145,11 @@ pub(super) fn assign(threads: &[Thread<'_>], tasks: &[(Task, usize)]) -> Vec<Opt
         holders.map(|(thread, _)| *thread)
     };
     let knew = |task| had(task, Role::Standby).chain(had(task, Role::Active));
+    let has_state = |task| {
+        knew(task)
+            .flat_map(|it| &processes[threads[it].process])
+            .copied()
+    };
 
     let count = threads.len();
     let mut plan = TaskPlan {
@@ -154,11 +174,13 @@ pub(super) fn assign(threads: &[Thread<'_>], tasks: &[(Task, usize)]) -> Vec<Opt
         plan.extras = (total % count).saturating_sub(beyond);
         plan.prefer(&mut open, role, |task| had(task, role));
         plan.prefer(&mut open, role, knew);
-        plan.prefer(&mut open, role, |task| {
-            knew(task)
-                .flat_map(|it| &processes[threads[it].process])
-                .copied()
-        });
+        plan.prefer(&mut open, role, has_state);
+        if role == Role::Active {
+            let is_orphan = |task| had(task, Role::Active).next().is_none();
+            plan.insist(&mut open, |task| {
+                has_state(task).filter(move |_| is_orphan(task))
+            });
+        }
         // In this order each subtopology spreads over the threads.
         open.sort_by_key(|it| tasks[*it].0.subtopology);
         plan.spread(open, role);
@@ -169,6 +191,32 @@ pub(super) fn assign(threads: &[Thread<'_>], tasks: &[(Task, usize)]) -> Vec<Opt
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_tasks_of_a_process_that_has_left_go_to_their_standbys() {
+        let task = |partition| Task {
+            partition,
+            subtopology: 0,
+        };
+        let tasks = Vec::from_iter((0..6).map(|it| (task(it), 1)));
+        let holding = |active: [i32; 2], standby: &[i32]| {
+            let standby = standby.iter().map(|it| task(*it).with(Role::Standby));
+            Partitions::from_iter(standby.chain(active.map(|it| task(it).with(Role::Active))))
+        };
+        let former = [holding([0, 1], &[4, 5]), holding([2, 3], &[0, 1])];
+        let threads = [0, 1].map(|process| Thread {
+            process,
+            former: &former[process],
+        });
+
+        let targets = assign(&threads, &tasks);
+        let first = targets[0].as_ref().unwrap();
+        assert!(
+            [0, 1, 4, 5]
+                .iter()
+                .all(|it| first.contains(&task(*it).with(Role::Active)))
+        );
+    }
 
     #[test]
     fn three_processes_get_one_standby_each() {

@@ -28,6 +28,7 @@ fn copartition<'a>(
     part: &'a Subtopology,
     group: &BTreeSet<usize>,
     counts: &mut BTreeMap<&'a str, i32>,
+    existing: impl Fn(&str) -> i32,
 ) -> Result<(), String> {
     let is_fixed = |at: &&usize| {
         at.checked_sub(part.sources.len())
@@ -37,7 +38,10 @@ fn copartition<'a>(
     let mut fixed = group.iter().filter(is_fixed).map(sized);
     let (count, name) = fixed
         .next()
-        .or(group.iter().map(sized).max())
+        .or(group
+            .iter()
+            .map(sized)
+            .max_by_key(|it| (existing(it.1) > 0, *it)))
         .unwrap_or_default();
     if let Some((found, other)) = fixed.find(|(found, _)| *found != count) {
         return Err(format!(
@@ -77,10 +81,10 @@ impl Layout {
             ));
         }
         let wrong = |why| (Obstacle::WrongPartitions, why);
-        let mut counts = topology.count_inputs(&existing);
+        let mut counts = topology.count_inputs(&existing, &existing);
         for part in parts {
             for group in &part.copartitioned {
-                copartition(part, group, &mut counts).map_err(wrong)?;
+                copartition(part, group, &mut counts, &existing).map_err(wrong)?;
             }
         }
         let widths = Vec::from_iter(

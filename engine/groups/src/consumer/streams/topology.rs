@@ -189,7 +189,7 @@ impl Topology {
             encoded,
         };
         if let Some((name, _)) = topology
-            .count_inputs(|_| 1)
+            .count_inputs(|_| 1, |_| 0)
             .iter()
             .find(|(_, count)| **count == 0)
         {
@@ -200,18 +200,28 @@ impl Topology {
         Ok(topology)
     }
 
-    /// The partitions of every input. A repartition topic that sets none has as many as its widest writer.
-    pub(super) fn count_inputs(&self, of_source: impl Fn(&str) -> i32) -> BTreeMap<&str, i32> {
+    /// The partitions of every input. A repartition topic that sets none keeps those that it has. A new one
+    /// gets as many as its widest writer.
+    pub(super) fn count_inputs(
+        &self,
+        of_source: impl Fn(&str) -> i32,
+        of_internal: impl Fn(&str) -> i32,
+    ) -> BTreeMap<&str, i32> {
         let mut counts = BTreeMap::new();
         let mut readers = BTreeMap::<&str, Vec<usize>>::new();
         let mut widest = BTreeSet::new();
         for (at, part) in self.subtopologies.iter().enumerate() {
             let sources = part.sources.iter().map(|it| (it, of_source(it)));
-            for (name, count) in sources.chain(
-                part.repartition_sources
-                    .iter()
-                    .map(|it| (&it.name, it.partitions)),
-            ) {
+            for (name, count) in
+                sources.chain(
+                    part.repartition_sources
+                        .iter()
+                        .map(|it| match it.partitions {
+                            0 => (&it.name, of_internal(&it.name)),
+                            set => (&it.name, set),
+                        }),
+                )
+            {
                 counts.insert(name.as_str(), count);
                 if count == 0 {
                     readers.entry(name).or_default().push(at);
