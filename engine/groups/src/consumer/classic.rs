@@ -213,7 +213,7 @@ impl ConsumerGroup {
             && request.protocol_type == PROTOCOL_TYPE
             && (turn.config.may_upgrade
                 || turn.config.may_downgrade
-                || self.members.contains_key(former))
+                || self.members.get(former).is_some_and(Member::is_classic))
             && self.common_protocol(former, &request.protocols).is_some();
         let (subscription, mut owned) = read_subscription(&request.protocols, turn.topics)
             .ok()
