@@ -61,6 +61,7 @@ impl TestShard {
                 bucket: None,
                 client_state: Default::default(),
                 store_totals: Default::default(),
+                log_levels: Default::default(),
                 has_mirrors: Default::default(),
                 security: Default::default(),
                 cluster_id: ClusterId([1; 16]),

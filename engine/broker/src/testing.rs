@@ -124,6 +124,7 @@ impl TestNode {
             bucket: None,
             client_state: Default::default(),
             store_totals: Default::default(),
+            log_levels: Default::default(),
             has_mirrors: Default::default(),
             security: Default::default(),
             cluster_id: ClusterId([1; 16]),

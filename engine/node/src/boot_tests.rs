@@ -46,6 +46,7 @@ impl TestDirectory {
             bucket: None,
             client_state: Default::default(),
             store_totals: Default::default(),
+            log_levels: Default::default(),
             has_mirrors: Default::default(),
             security: Default::default(),
             cluster_id: ClusterId([1; 16]),

@@ -19,6 +19,7 @@ use highwater_meta::config::{LogFormat, log_level};
 use line_queue::LineQueue;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
 /// How long the end of the process waits for what is still to be written.
@@ -26,6 +27,8 @@ const DRAIN_WITHIN: Duration = Duration::from_secs(1);
 
 static LOG: OnceLock<LineQueue> = OnceLock::new();
 static OUTPUT: OnceLock<LineQueue> = OnceLock::new();
+/// Replaces the filter of the installed log.
+static REFILTER: OnceLock<Box<dyn Fn(Targets) + Send + Sync>> = OnceLock::new();
 /// Set if the audit log has a file.
 pub(crate) static AUDIT: OnceLock<LineQueue> = OnceLock::new();
 
@@ -77,6 +80,23 @@ fn log_queue() -> io::Result<&'static LineQueue> {
     Ok(LOG.get_or_init(|| queue))
 }
 
+fn replaceable<S: 'static>(filter: Targets) -> reload::Layer<Targets, S> {
+    let (layer, handle) = reload::Layer::new(filter);
+    // It fails only after the log has been dropped.
+    REFILTER.get_or_init(|| Box::new(move |filter| drop(handle.reload(filter))));
+    layer
+}
+
+/// The levels of this process's log, which an operator can change.
+pub(crate) fn levels() -> log_level::LogLevels {
+    log_level::LogLevels::new(|directives| {
+        if let Some((refilter, filter)) = REFILTER.get().zip(directives.parse().ok()) {
+            tracing::info!(directives, "the log levels change");
+            refilter(filter);
+        }
+    })
+}
+
 /// Installs the process-wide log, and a hook that logs every panic.
 ///
 /// # Errors
@@ -110,13 +130,13 @@ pub fn install(level: &str, format: LogFormat) -> Result<(), String> {
             .json()
             .flatten_event(true)
             .finish()
-            .with(filter)
+            .with(replaceable(filter))
             .try_init(),
         false => builder
             .with_ansi(has_color)
             .fmt_fields(EscapedFields)
             .finish()
-            .with(filter)
+            .with(replaceable(filter))
             .try_init(),
     };
     installed.map_err(|error| error.to_string())?;

@@ -55,12 +55,12 @@ pub fn serve(
     let listen = bound[0];
     let security = material.start(&mut config, &bound).map_err(BootError)?;
     let (probe, journal, mut disk, superblock) = open_data_dir(&config, cpus.cores)?;
-    let config = Arc::new(config);
-    let running = Arc::default();
+    let (config, running) = (Arc::new(config), Arc::default());
     let mut identity = NodeIdentity {
         bucket: crate::bucket::start(&config, cpus.cores, Arc::clone(&running))?,
         client_state: Default::default(),
         store_totals: Default::default(),
+        log_levels: Arc::new(crate::logging::levels()),
         has_mirrors: Default::default(),
         cluster_id: superblock.cluster_id,
         advertised: security.advertised,

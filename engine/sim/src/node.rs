@@ -303,14 +303,14 @@ impl Node {
         }
         let has_served = superblock.served_run > 0;
         let run = journal::begin_run(disk, &mut superblock, &mut ledgers, cores)?;
-        let address = Network::address(self.host);
-        let jobs = Arc::new(Jobs::on(self.host));
+        let (address, jobs) = (Network::address(self.host), Arc::new(Jobs::on(self.host)));
         self.jobs = Arc::downgrade(&jobs);
         let facts = BootFacts {
             identity: NodeIdentity {
                 bucket: Some(jobs),
                 client_state: Default::default(),
                 store_totals: Default::default(),
+                log_levels: Default::default(),
                 has_mirrors: Default::default(),
                 security: Default::default(),
                 cluster_id: superblock.cluster_id,

@@ -76,6 +76,7 @@ fn start(
             bucket: None,
             client_state: Default::default(),
             store_totals: Default::default(),
+            log_levels: Default::default(),
             has_mirrors: Default::default(),
             security: Default::default(),
             cluster_id: CLUSTER,

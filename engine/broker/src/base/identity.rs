@@ -33,6 +33,7 @@ pub struct NodeIdentity {
     /// How much state of clients all cores hold.
     pub client_state: crate::base::client_state::Totals,
     pub store_totals: StoreTotals,
+    pub log_levels: Arc<highwater_meta::config::log_level::LogLevels>,
     /// The copier's thread sleeps until this is set.
     pub has_mirrors: Arc<std::sync::OnceLock<()>>,
 }

@@ -10,6 +10,7 @@ mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_configs;
+mod alter_loggers;
 mod alter_replica_log_dirs;
 mod api_versions;
 mod archive;

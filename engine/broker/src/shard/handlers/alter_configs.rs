@@ -1,7 +1,6 @@
 //! AlterConfigs (key 33, replaces all overrides) and IncrementalAlterConfigs (key 44, KIP-339).
 //!
-//! For topics and brokers. What of a broker can change while it runs is known to the controller;
-//! its log levels cannot, which the answer says.
+//! For topics, brokers and groups, whose settings the controller keeps. `alter_loggers` has the log levels.
 
 use highwater_base::ErrorCode;
 use highwater_meta::change::{Change, ChangeOutcome, ConfigChange, ConfigOperation, ConfigTarget};
@@ -14,7 +13,7 @@ use highwater_wire::incremental_alter_configs::{
     IncrementalAlterConfigsResponse,
 };
 
-use super::list_config_resources::RESOURCE_GROUP;
+use super::list_config_resources::{RESOURCE_BROKER_LOGGER, RESOURCE_GROUP};
 use super::{Context, Encoded, Handled, Owners, Respond, as_answer, as_code, check_entries};
 use crate::base::request::Arrived;
 
@@ -23,8 +22,8 @@ pub(crate) const RESOURCE_TOPIC: i8 = 2;
 /// Resource type of a broker.
 pub(crate) const RESOURCE_BROKER: i8 = 4;
 
-const REFUSAL: &str = "only topics (type 2), brokers (4) and groups (32) can be altered; log levels \
-     come from log_level in the configuration file and change with a restart";
+const REFUSAL: &str = "only topics (type 2), brokers (4) and groups (32) can be altered, and loggers (8) \
+     in an incremental request of their own";
 
 fn operation_of(number: i8) -> ConfigOperation {
     match number {
@@ -137,6 +136,13 @@ pub(super) fn handle_incremental(
 ) -> Handled {
     let decoded = arrived.decode(IncrementalAlterConfigsRequest::parse)?;
     check_entries(decoded.resources.iter().map(|one| 1 + one.configs.len()))?;
+    if let [resource] = Vec::from_iter(decoded.resources.iter().take(2))[..]
+        && resource.resource_type == RESOURCE_BROKER_LOGGER
+    {
+        super::alter_loggers::respond(cx, &arrived.request, &resource, decoded.validate_only);
+        return Ok(());
+    }
+
     let resources = decoded.resources.iter().map(|resource| {
         let operations = resource.configs.iter().map(|config| {
             let value = config.value.map(String::from);

@@ -254,7 +254,7 @@ fn what_cannot_be_changed_is_refused_with_a_reason() {
         );
     }
     let good = ("log.retention.ms", SET, Some("1"));
-    for resource in [(BROKER, "2"), (BROKER, "x"), (LOGGER, "1")] {
+    for resource in [(BROKER, "2"), (BROKER, "x"), (LOGGER, "2")] {
         assert_eq!(
             alter(&mut node, resource, good, Mode::Do).0,
             INVALID_REQUEST

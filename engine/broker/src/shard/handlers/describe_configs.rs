@@ -381,23 +381,20 @@ fn cluster_entries(core: &Core) -> Resource {
     Resource::described(entries.chain(mode_conflict(core)).collect())
 }
 
-/// The log levels that the configuration file gives: one for everything, others by module.
+/// The log levels in force: one for everything, others by module.
 fn logger_entries(core: &Core, name: &str) -> Resource {
     if let Some(refused) = refuse_stranger(core, name) {
         return refused;
     }
-    let directives = core.node.config.log_level.split(',').map(str::trim);
-    let entries = directives.filter(|text| !text.is_empty()).map(|text| {
-        let (logger, level) = text.rsplit_once('=').unwrap_or(("root", text));
-        Entry {
-            name: logger.to_string(),
-            value: Some(level.to_ascii_uppercase()),
-            source: SOURCE_DYNAMIC_LOGGER,
-            kind: ConfigType::String,
-            documentation: "",
-            read_only: true,
-            synonyms: Vec::new(),
-        }
+    let levels = core.node.log_levels.all(&core.node.config.log_level);
+    let entries = levels.into_iter().map(|(name, level)| Entry {
+        name,
+        value: Some(level),
+        source: SOURCE_DYNAMIC_LOGGER,
+        kind: ConfigType::String,
+        documentation: "",
+        read_only: false,
+        synonyms: Vec::new(),
     });
     Resource::described(entries.collect())
 }
