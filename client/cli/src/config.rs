@@ -5,8 +5,8 @@ use highwater_base::ErrorCode;
 use highwater_cli_base::deletions::{Forecast, Proposal, Survey};
 use highwater_client::ClientError;
 use highwater_client::calls::{
-    AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, ConfigSource, DescribeConfigs,
-    Target,
+    AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, ConfigSource, DescribeCluster,
+    DescribeConfigs, Target,
 };
 use highwater_client::driver::on_tokio::Client;
 use serde_json::{Value, json};
@@ -370,22 +370,41 @@ async fn entries_of(
     Ok((text, json!(document)))
 }
 
-/// A broker ignores the removal of an unknown topic key, which would hide a typing error.
+/// All keys of a resource, set or not; `None` if the broker does not tell.
+async fn known_keys(client: &Client, resource: &ConfigResource) -> Option<Vec<String>> {
+    let of_broker = |id| (Target::Broker(id), ConfigResource::Broker(id));
+    let (target, resource) = match resource {
+        ConfigResource::Topic(_) => (Target::Any, resource.clone()),
+        ConfigResource::Broker(id) => of_broker(*id),
+        // Only a single broker lists the keys that are not set.
+        ConfigResource::AllBrokers => {
+            let cluster = client.call(Target::Any, &DescribeCluster).await.ok()?;
+            of_broker(cluster.brokers.iter().find(|it| !it.fenced)?.id)
+        }
+    };
+    let entries = client
+        .call(target, &DescribeConfigs { resource })
+        .await
+        .ok()?;
+    Some(entries.into_iter().map(|it| it.name).collect())
+}
+
+/// A broker ignores the removal of an unknown key, which would hide a typing error.
 async fn reject_unknown_unsets(client: &Client, call: &AlterConfigs) -> Result<(), CommandError> {
     let mut unset = call
         .changes
         .iter()
         .filter(|it| it.operation == ConfigOperation::Unset)
         .peekable();
-    let resource = call.resource.clone();
-    if matches!(resource, ConfigResource::Topic(_))
-        && unset.peek().is_some()
-        && let Ok(known) = client
-            .call(Target::Any, &DescribeConfigs { resource })
-            .await
-        && let Some(unknown) = unset.find(|it| known.iter().all(|entry| entry.name != it.name))
+    if unset.peek().is_some()
+        && let Some(known) = known_keys(client, &call.resource).await
+        && let Some(unknown) = unset.find(|it| !known.contains(&it.name))
     {
-        let detail = Some(format!("unknown topic configuration {}", unknown.name));
+        let kind = match call.resource {
+            ConfigResource::Topic(_) => "topic",
+            ConfigResource::Broker(_) | ConfigResource::AllBrokers => "broker",
+        };
+        let detail = Some(format!("unknown {kind} configuration {}", unknown.name));
         return Err(ClientError::Broker {
             subject: call.resource.subject(),
             code: ErrorCode::InvalidConfig,

@@ -286,6 +286,19 @@ fn configure_group(
     })
 }
 
+/// Kafka's tools remove keys that only Kafka has. Such a key is not set, so its removal has succeeded.
+fn without_unknown_deletions(change: &ConfigChange) -> ConfigChange {
+    let mut change = change.clone();
+    change.operations.retain(|(name, operation, _)| {
+        let is_unknown = matches!(
+            broker::find_dynamic(name),
+            Err(BrokerConfigError::Unknown(_))
+        );
+        *operation != ConfigOperation::Delete || !is_unknown || INTERNAL_KEYS.contains(&&name[..])
+    });
+    change
+}
+
 fn configure_broker(
     name: &str,
     change: &ConfigChange,
@@ -309,7 +322,7 @@ fn configure_broker(
     {
         return publish(node_id, current, value);
     }
-    let folded = fold_operations(change, current, |name| {
+    let folded = fold_operations(&without_unknown_deletions(change), current, |name| {
         let key = broker::find_dynamic(name).or_else(|error| {
             let code = match error {
                 BrokerConfigError::Fixed(_) | BrokerConfigError::Coarser(..) => {
