@@ -13,7 +13,7 @@
 //! | 5 | | new partitions map to cores by ranges; share and Streams groups; tiered storage |
 //! | 5 | | mirrors; roles |
 //! | 6 | | bucket format 2; checkpoints; claims; attached topics; retention floors |
-//! | 6 | | healing; preferred racks for leaders |
+//! | 6 | | healing; preferred racks for leaders; removed jobs; delays of redeliveries |
 
 /// Its name among Kafka's features.
 pub const FEATURE: &str = "cluster.version";
@@ -62,5 +62,9 @@ pub const ROLES: u16 = 5;
 pub const ARCHIVE: u16 = 6;
 /// The settings of healing, and preferred racks for leaders.
 pub const HEALING: u16 = 6;
+/// The back-off of redeliveries.
+pub const REDELIVERY_DELAYS: u16 = 6;
+/// A queue reports the jobs that retention has removed.
+pub const REMOVED_JOBS: u16 = 6;
 /// Both ends of a link narrow their windows while small appends use it.
 pub const NARROW_WINDOWS: u16 = 6;

@@ -37,6 +37,8 @@ enum Values {
     Choice(&'static [&'static str]),
     Start,
     TopicName,
+    /// A time that Kafka's tools set, and that changes nothing here.
+    Unused,
 }
 
 macro_rules! keys {
@@ -84,6 +86,12 @@ keys! {
         LOCKS_MAX "share.partition.max.record.locks" 1 to 10_000
             group_share_partition_max_record_locks
             "Unfinished records per share group and partition."
+        BACKOFF "share.redelivery.backoff.ms" 0 to 3_600_000
+            group_share_redelivery_backoff_ms
+            "Delay before the second delivery of a record. It doubles with each further one."
+        BACKOFF_MAX "share.redelivery.backoff.max.ms" 0 to 3_600_000
+            group_share_redelivery_backoff_max_ms
+            "The delay between two deliveries stops doubling here."
         STREAMS_SESSION "streams.session.timeout.ms" 1000 to INT_MAX
             group_streams_session_timeout_ms
             "Session timeout of the members of a Streams group."
@@ -108,6 +116,18 @@ keys! {
             "The topic for rejected and exhausted records; empty for none."
         COPIES_DEAD_LETTERS "errors.deadletterqueue.copy.record.enable" Values::Choice(&["true", "false"]),
             "Whether a dead letter has the key, value and headers of its record."
+        CONSUMER_PACE "consumer.assignment.interval.ms" Values::Unused,
+            "No effect: a group is assigned at once."
+        SHARE_PACE "share.assignment.interval.ms" Values::Unused,
+            "No effect: a group is assigned at once."
+        STREAMS_PACE "streams.assignment.interval.ms" Values::Unused,
+            "No effect: a group is assigned at once."
+        CONSUMER_OFFLOAD "consumer.assignor.offload.enable" Values::Choice(&["true", "false"]),
+            "No effect: the assignor runs on the coordinator's core."
+        SHARE_OFFLOAD "share.assignor.offload.enable" Values::Choice(&["true", "false"]),
+            "No effect: the assignor runs on the coordinator's core."
+        STREAMS_OFFLOAD "streams.assignor.offload.enable" Values::Choice(&["true", "false"]),
+            "No effect: the assignor runs on the coordinator's core."
     }
 }
 
@@ -139,12 +159,22 @@ impl GroupKey {
         })
     }
 
+    /// The least and the greatest value of a number.
+    pub(super) fn range(&self) -> (i64, i64) {
+        if let Values::Number { min, max, .. } = self.values {
+            (min, max)
+        } else {
+            (0, INT_MAX)
+        }
+    }
+
     /// The default of a key without a broker key.
     #[must_use]
     pub fn default(&self) -> &'static str {
         match self.values {
             Values::Choice(words) => words[0],
             Values::Start => "latest",
+            Values::Unused => "0",
             Values::Number { .. } | Values::TopicName => "",
         }
     }
@@ -154,10 +184,13 @@ impl GroupKey {
         let value = value.trim();
         let word = value.to_ascii_lowercase();
         match self.values {
-            Values::Number { min, max, .. } => units::number(self.name, value)
-                .filter(|it| (min..=max).contains(it))
-                .map(|it| it.to_string())
-                .ok_or(format!("{min} to {max}")),
+            Values::Number { .. } | Values::Unused => {
+                let (min, max) = self.range();
+                let number = units::number(self.name, value).filter(|it| (min..=max).contains(it));
+                number
+                    .map(|it| it.to_string())
+                    .ok_or(format!("{min} to {max}"))
+            }
             Values::Choice(words) if words.contains(&&*word) => Ok(word),
             Values::Choice(words) => Err(words.join(" or ")),
             Values::Start if word == "latest" || word == "earliest" => Ok(word),
@@ -238,7 +271,10 @@ pub(super) fn broker_keys() -> impl Iterator<Item = BrokerKey> {
             |node| node.group_coordinator_rebalance_protocols.clone(),
         ),
     ];
-    KEYS.iter().filter_map(GroupKey::broker_key).chain(others)
+    KEYS.iter()
+        .filter_map(GroupKey::broker_key)
+        .chain(others)
+        .chain(super::group_bounds::KEYS)
 }
 
 impl NodeConfig {

@@ -8,6 +8,7 @@ pub mod coordinators;
 mod dynamic;
 mod file;
 pub mod group;
+mod group_bounds;
 pub mod issuers;
 mod kafka_names;
 pub mod layers;

@@ -155,6 +155,8 @@ pub struct NodeConfig {
     pub group_share_record_lock_duration_ms: i64,
     pub group_share_delivery_count_limit: i64,
     pub group_share_partition_max_record_locks: i64,
+    pub group_share_redelivery_backoff_ms: i64,
+    pub group_share_redelivery_backoff_max_ms: i64,
     pub group_streams_session_timeout_ms: i64,
     pub group_streams_heartbeat_interval_ms: i64,
     pub group_streams_num_standby_replicas: i64,

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, NodeId};
 use highwater_membership::version::{
-    ARCHIVE, BALANCER, COMPACTION, HEALING, QUEUES, SECURITY, TIERING, TRANSACTIONS,
+    ARCHIVE, BALANCER, COMPACTION, HEALING, QUEUES, REDELIVERY_DELAYS, SECURITY, TIERING,
+    TRANSACTIONS,
 };
 use highwater_security::authorizer::{MODE_KEY, Mode};
 use highwater_wire::{BALANCER_MODE, NODE_MODE};
@@ -91,6 +92,7 @@ pub(super) fn check_version(name: &str, value: &str, image: &Image) -> Result<()
         MODE_KEY => SECURITY,
         _ if topic::protects_records(name, value) && !mutant("O66") => ARCHIVE,
         ENABLE if value == "true" => TIERING,
+        _ if name.contains("share.redelivery.") => REDELIVERY_DELAYS,
         _ if name.starts_with("consumer.") => TRANSACTIONS,
         _ if group::KEYS.iter().any(|it| it.name == name) => QUEUES,
         _ if name.ends_with("cleanup.policy") && value.contains("compact") => COMPACTION,

@@ -64,6 +64,11 @@ fn each_key_of_a_broker_knows_where_its_value_was_written() {
         highwater_wire::SCRUB_REQUESTED,
     ];
     for key in broker::KEYS.iter() {
+        // No file sets the bounds of group settings.
+        let bounds = &crate::config::group_bounds::KEYS;
+        if bounds.iter().any(|it| it.name == key.name) {
+            continue;
+        }
         if without.contains(&key.name) || matches!(key.setting, broker::Setting::Throttle) {
             continue;
         }
