@@ -221,6 +221,12 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} commits nothing on {{ $labels.topic }}"
           description: "Records wait, and no offset has moved for a quarter of an hour."
+      - alert: HighwaterJobsNearRemoval
+        expr: highwater_health_condition{condition="jobs-near-removal"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Retention will soon remove unfinished jobs on {{ $labels.instance }}"
+          description: "highwater cluster status names the groups and topics."
       - alert: HighwaterDamage
         expr: sum by (instance) (highwater_partitions_offline) + sum by (instance) (highwater_partitions_with_holes) > 0
         for: 1m

@@ -18,6 +18,7 @@ pub(crate) mod kind;
 pub(crate) mod member;
 pub(crate) mod messages;
 pub(crate) mod records;
+mod sharing;
 pub(crate) mod streams;
 pub(crate) mod topics;
 mod views;
@@ -37,6 +38,7 @@ use crate::consumer::streams::Application;
 use crate::consumer::topics::Topics;
 use crate::memory::{ALLOCATION_BYTES, free_if_empty, tree_bytes};
 use crate::request::{CommitRequest, CommittedOffset};
+use crate::share::rounds::Upkeep;
 use crate::turn::Turn;
 
 /// See the module.
@@ -45,6 +47,8 @@ pub(crate) struct ConsumerGroup {
     pub kind: GroupKind,
     /// Of a Streams group, from its first member on.
     application: Option<Box<Application>>,
+    /// Of a share group.
+    pub upkeep: Upkeep,
     pub epoch: i32,
     /// The group epoch for which the targets were computed.
     assignment_epoch: i32,
@@ -345,7 +349,7 @@ impl ConsumerGroup {
         self.assign(turn);
     }
 
-    fn wake_ns(&self, now: Now) -> u64 {
+    fn wake_ns(&mut self, now: Now) -> u64 {
         let is_assigning = self.job.is_some() || self.assignment_epoch < self.epoch;
         let slice_ns = if is_assigning {
             (now.monotonic_ns + assigning::PAUSE_NS).max(
@@ -356,6 +360,11 @@ impl ConsumerGroup {
         } else {
             u64::MAX
         };
-        self.expires_ns.min(slice_ns).max(self.rests_until_ns)
+        let round_ns = match self.kind {
+            GroupKind::Share => self.upkeep.wake_ns(now),
+            GroupKind::Consumer | GroupKind::Streams => u64::MAX,
+        };
+        let first_ns = self.expires_ns.min(slice_ns).min(round_ns);
+        first_ns.max(self.rests_until_ns)
     }
 }

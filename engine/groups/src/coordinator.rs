@@ -486,6 +486,7 @@ impl Coordinator {
         for action in turn.actions {
             match action {
                 Action::Write(records) => drop(here.append(records, Gate::None, out)),
+                Action::Remind(reminder) => out.push(Output::Order(reminder)),
                 Action::AnswerCommitted(ticket, answer)
                     if here.pending_writes() > 0 && !mutant("T24") =>
                 {

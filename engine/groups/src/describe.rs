@@ -68,8 +68,7 @@ impl<'a> GroupView<'a> {
     pub fn queues(&self) -> impl Iterator<Item = (&'a str, i32, DeliveryState)> + use<'a> {
         let names = &self.topics.names;
         self.group
-            .share_states()
-            .filter(|(_, it)| it.start >= 0)
+            .share_states(self.topics)
             .filter_map(|((topic, number), it)| Some((&**names.get(&topic)?, number, it)))
     }
 

@@ -12,6 +12,7 @@ use crate::consumer::topics::Topics;
 use crate::log_records::{StoredGroup, StoredOffset};
 use crate::memory::GroupCharges;
 use crate::request::CommitRequest;
+use crate::share::rounds::Upkeep;
 use crate::slot::Slot;
 
 /// Offsets of a group, by topic and partition. Boxed, because most groups have few: a node of the map
@@ -78,6 +79,17 @@ impl Group {
             Membership::Classic(_) => None,
             Membership::Consumer(it, _) => Some(it),
         }
+    }
+
+    pub(crate) fn share_group(&mut self) -> Option<&mut ConsumerGroup> {
+        match &mut self.membership {
+            Membership::Consumer(it, _) if it.kind == GroupKind::Share => Some(it),
+            Membership::Classic(_) | Membership::Consumer(..) => None,
+        }
+    }
+
+    pub(crate) fn upkeep(&mut self) -> Option<&mut Upkeep> {
+        self.share_group().map(|it| &mut it.upkeep)
     }
 
     /// `None` for a classic group.

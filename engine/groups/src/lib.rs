@@ -71,8 +71,11 @@ pub use request::{
     CommitRequest, CommittedOffset, GroupRequest, JoinRequest, LeavingMember, MemberIdentity,
     Protocol, SyncRequest,
 };
-pub use share::call::QueueCall;
+pub use share::call::{PermitRequest, QueueCall};
 pub use share::keeping::{ShareCommand, ShareStates, partition_of as delivery_partition};
+pub use share::redelivery::{Backoff, Company, Halt};
+pub use share::rounds::Reminder;
+pub use share::schedule::{Demand, Finding, Schedule, SessionStep};
 pub use share::state::DeliveryState;
 pub use share::window::{
     Acknowledgement, Acquired, Cause, DeadLetter, Disposition, Holder, Lock, Window,

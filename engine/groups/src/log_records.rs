@@ -7,7 +7,7 @@
 
 use crate::consumer::kind::GroupKind;
 use crate::consumer::records::{
-    ASSIGNMENT_EPOCH, CURRENT, DELIVERY, GROUP_EPOCH, MEMBER, TARGET, TOPOLOGY,
+    ASSIGNMENT_EPOCH, CURRENT, DELIVERY, GROUP_EPOCH, MEMBER, REMOVALS, TARGET, TOPOLOGY,
 };
 
 use std::ops::Deref;
@@ -348,7 +348,7 @@ pub fn decode_key(bytes: &[u8]) -> Result<Key<'_>, DecodeError> {
                 member: "",
             }
         }
-        kind if let (_, MEMBER | TARGET | CURRENT) | (GroupKind::Share, DELIVERY) =
+        kind if let (_, MEMBER | TARGET | CURRENT) | (GroupKind::Share, DELIVERY | REMOVALS) =
             GroupKind::split(kind) =>
         {
             Key::Consumer {

@@ -29,7 +29,7 @@ pub struct GroupConfig {
 }
 
 /// An action for the host.
-pub type Output = highwater_base::coordinator::Output<GroupAnswer>;
+pub type Output = highwater_base::coordinator::Output<GroupAnswer, crate::Reminder>;
 
 /// Collects what the host has to do.
 pub type Outbox = Vec<Output>;

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! worker ──ShareFetch──> leader of the partition ──`call`──> coordinator of the group
-//!                        `window`: locks, counts             `keeping`: one `state` per partition
+//! `schedule`: the next   `window`: locks, counts             `keeping`: one `state` per partition
+//! partition of a session                                     `starts`, `removals`, `rounds`
 //! ```
 //!
 //! A state is a record of its group, so that a reset or a deletion is atomic with the check that the group
@@ -10,5 +11,10 @@
 
 pub(crate) mod call;
 pub(crate) mod keeping;
+pub(crate) mod redelivery;
+pub(crate) mod removals;
+pub(crate) mod rounds;
+pub(crate) mod schedule;
+mod starts;
 pub(crate) mod state;
 pub(crate) mod window;

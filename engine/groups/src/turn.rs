@@ -45,6 +45,7 @@ pub(crate) enum Action {
     /// Send this when everything that was written before is committed.
     AnswerCommitted(Ticket, GroupAnswer),
     Write(Records),
+    Remind(crate::Reminder),
     /// Write this value of the group's own record.
     WriteGroup {
         value: Vec<u8>,

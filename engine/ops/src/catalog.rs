@@ -468,7 +468,8 @@ metrics! {
         "Partitions of a mirror that are not released."
     Gauge "highwater_mirror_failing_partitions" mirror(|it| Some(it.failing as f64))
         "Partitions of a mirror that are stopped, or retry after an error."
-    /// The sum of the [lags](mirrors.md#lag) in offsets, and the longest one in time. Absent until measured.
+    /// The sum of the [lags](mirrors.md#lag) in offsets, and the longest one in time. Absent until
+    /// measured.
     Gauge "highwater_mirror_lag_records" mirror(|it| Some(it.lag_records? as f64))
         "Committed offsets of the source that are not copied."
     Gauge "highwater_mirror_lag_seconds" mirror(|it| Some(it.lag_ms? as f64 / 1e3))
@@ -520,6 +521,8 @@ metrics! {
         "Deliveries to a share group after the first of each record."
     Counter "highwater_queue_archived_records_total" offset(|it| Some(it.queue?.archived as f64))
         "Records that a share group has rejected or exhausted."
+    Counter "highwater_queue_removed_records_total" offset(|it| Some(it.queue?.removed? as f64))
+        "Records that retention or a deletion removed before a share group had finished them."
     /// Groups and offsets beyond those limits.
     Gauge "highwater_group_series_left_out" node(|it| it.series_left_out())
         "Groups and committed offsets that are not exported because there are too many."

@@ -305,6 +305,9 @@ pub struct CoreFigures {
     /// The groups and topics of some queues whose dead letters cannot be written.
     #[serde(skip)]
     pub stalled_letters: Vec<(String, String)>,
+    /// The same of some whose oldest jobs retention will soon remove.
+    #[serde(skip)]
+    pub jobs_near_removal: Vec<(String, String)>,
     pub records_in: u64,
     pub bytes_in: u64,
     pub records_out: u64,

@@ -7,8 +7,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_base::account::Account;
-use highwater_base::{BatchHeader, BufferSlice, Epoch, ErrorCode, Offset, SharedSlice, Timestamp};
-use highwater_store::LogId;
+use highwater_base::{
+    BatchHeader, BufferSlice, Epoch, ErrorCode, Now, Offset, SharedSlice, Timestamp,
+};
+use highwater_store::{LogId, Retention};
 use highwater_tiering::host::{Miss, Records};
 use highwater_tiering::object::Chunk;
 use highwater_wire::fetch::AbortedTransaction;
@@ -179,6 +181,35 @@ pub fn uploaded_end(core: &Core, log: LogId) -> Result<Option<Offset>, ErrorCode
     match core.tiers.span(log) {
         None if core.tiers.serves(log) => Err(ErrorCode::OffsetNotAvailable),
         span => Ok(span.map(|it| Offset(it.end))),
+    }
+}
+
+/// Where a log would start under a retention of both tiers.
+///
+/// # Errors
+/// OFFSET_NOT_AVAILABLE while a page is being loaded from the bucket, and KAFKA_STORAGE_ERROR if it is
+/// lost.
+pub fn start_under(
+    core: &mut Core,
+    log: LogId,
+    retention: Retention,
+    now: Now,
+) -> Result<Offset, ErrorCode> {
+    let local = core
+        .store
+        .expired_end(now, log, retention, Offset(i64::MAX));
+    if !core.tiers.serves(log) {
+        return Ok(local.unwrap_or(core.store.log_start(log)));
+    }
+
+    match core.tiers.start_under(&core.store, log, retention, now) {
+        Ok(Some(start)) => Ok(start),
+        Ok(None) => {
+            let uploaded_end = Offset(core.tiers.span(log).map_or(0, |span| span.end));
+            Ok(local.unwrap_or_default().max(uploaded_end))
+        }
+        Err(Miss::Pending) => Err(ErrorCode::OffsetNotAvailable),
+        Err(Miss::Lost) => Err(ErrorCode::KafkaStorageError),
     }
 }
 

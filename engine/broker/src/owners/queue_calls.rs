@@ -1,14 +1,17 @@
 //! Performs the calls of share groups at the leader that they have reached.
 
+use highwater_base::record_batch::ATTRIBUTE_CODEC_MASK;
 use highwater_base::{BatchHeader, ErrorCode};
 use highwater_groups::{DeliveryState, QueueCall, ShareCommand};
 use highwater_store::LogId;
+use highwater_wire::compression::Codec;
 
 use crate::base::envelope::Body;
 use crate::base::log_facts::Tenant;
 use crate::parts::context::Context;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::Ask;
+use crate::parts::queues::mail::QueueMail;
 use crate::policies::calls::Caller;
 use crate::policies::guards::{Sender, Uncommitted};
 
@@ -45,6 +48,14 @@ pub(super) fn perform(
             partition,
             state,
         } => (group, ShareCommand::Save(partition, state)),
+        QueueCall::Permit { group, request } => (group, ShareCommand::Permit(request)),
+        QueueCall::Remind(reminder) => {
+            cx.queues.receive(QueueMail::Reminded(reminder));
+            cx.policies
+                .calls
+                .reply(cx.core, caller, Body::Data(Vec::new()), cx.out);
+            return Ok(());
+        }
         QueueCall::Append(batch) => return append(cx, caller, log, &batch),
         QueueCall::End => {
             cx.core.check_knows_end(log)?;
@@ -80,7 +91,8 @@ fn append(cx: &mut Context<'_>, caller: Caller, log: LogId, batch: &[u8]) -> Res
         return Ok(());
     }
     let is_plain = |it: BatchHeader| {
-        it.attributes == 0
+        it.attributes & !ATTRIBUTE_CODEC_MASK == 0
+            && Codec::from_attributes(it.attributes).is_some()
             && it.producer_id < 0
             && it.record_count > 0
             && it.last_offset_delta == it.record_count - 1

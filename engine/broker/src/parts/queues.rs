@@ -1,7 +1,7 @@
 //! Delivers records to share groups (KIP-932). docs/internals/queues.md has the design.
 //!
 //! ```text
-//! connection ──request──> `sessions` ──acknowledge, acquire──> `queue` ──load, save──> group coordinator
+//! connection ──request──> `session`  ──acknowledge, acquire──> `queue` ──load, save──> group coordinator
 //!     `response` <────────────┘   ^──────────wake─────────────────┤ `chunks`, `scan`: reads the log
 //!                                                                 └ `letters`: to the dead-letter topic
 //! ```
@@ -10,17 +10,21 @@
 
 mod chunks;
 mod letters;
+mod line;
 pub mod mail;
 mod measuring;
+mod near_removal;
 mod queue;
 mod response;
 mod scan;
+mod session;
 pub mod sessions;
 mod table;
 
 use highwater_base::allowance::Allowance;
 use highwater_base::disk::DiskError;
 use highwater_base::{BufferSlice, CoreId, ErrorCode, Now};
+use highwater_groups::QueueCall;
 use highwater_port::Outbox;
 use highwater_store::LogId;
 
@@ -28,7 +32,7 @@ use crate::base::client_state::Limits;
 use crate::base::message::Message;
 use crate::core::Core;
 use crate::parts::query::Queries;
-use crate::parts::queues::mail::{Awaited, Post, QueueContext, QueueMail};
+use crate::parts::queues::mail::{Awaited, CALLS_MAX, Post, QueueContext, QueueMail};
 use crate::parts::queues::measuring::Measurements;
 use crate::parts::queues::response::send_response;
 use crate::parts::queues::sessions::Sessions;
@@ -91,9 +95,14 @@ impl Queues {
         self.receive(QueueMail::Called(ticket, result));
     }
 
-    /// As [`QueueTable::stalled_letters`].
+    /// The groups and topics of some queues whose dead letters have waited for a while.
     pub fn stalled_letters(&self, core: &Core, now: Now) -> Vec<(String, String)> {
         self.parts.table.stalled_letters(core, now)
+    }
+
+    /// The same of some queues whose oldest jobs retention will soon remove.
+    pub fn near_removal(&self, core: &Core, now: Now) -> Vec<(String, String)> {
+        self.parts.table.near_removal.listed(core, now)
     }
 
     /// Something has happened to a log.
@@ -213,6 +222,14 @@ impl Parts {
                 table.receive(cx, holder, group, partition, message)
             }
             QueueMail::Leave(holder, group, from) => table.leave(cx, holder, group, from),
+            QueueMail::Remind(reminder) if cx.post.awaited.len() < CALLS_MAX => cx.ask_leader(
+                reminder.partition,
+                QueueCall::Remind(reminder),
+                Awaited::Nothing,
+            ),
+            // The next round repeats it.
+            QueueMail::Remind(_) => {}
+            QueueMail::Reminded(reminder) => table.reminded(cx, reminder),
             QueueMail::Continue => unreachable!("it never enters the inbox"),
             QueueMail::Found(id, result) => table.with(cx, id, |it, cx, _| it.found(cx, &result)),
             QueueMail::Measure(partitions, finish) => {
@@ -227,6 +244,8 @@ impl Parts {
                     Awaited::Letters(id, offsets) => table.with(cx, id, |it, cx, _| {
                         it.letters_arrived(cx.now, &offsets, result.err())
                     }),
+                    Awaited::Permit(id) => self.sessions.permit_decided(cx, id, result.err()),
+                    Awaited::Nothing => {}
                     Awaited::End(id, partition) => {
                         self.measurements
                             .replied(cx, id, partition, &result.unwrap_or_default())

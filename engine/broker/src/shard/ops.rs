@@ -221,6 +221,7 @@ impl Shard {
             disk_usable_bytes: space.map_or(0, |space| space.usable_bytes),
             is_disk_filling: own_disk(&self.core).is_some_and(Disk::is_filling),
             metadata_bytes: self.core.image.memory_bytes(self.core.cores) as u64,
+            jobs_near_removal: self.queues.near_removal(&self.core, now),
             stalled_letters: self.queues.stalled_letters(&self.core, now),
             records_in: total.records_in,
             bytes_in: total.bytes_in,

@@ -3,12 +3,15 @@
 //! `uniform` leaves every partition where it is, gives each free one to the subscriber with the fewest, and
 //! then moves partitions from the fullest members while that evens the group out. `range` cuts each topic
 //! into ranges in the order of the members, so equal topics are cut equally. `simple`, for share groups,
-//! cuts ranges that overlap, so every member gets a part of every topic.
+//! gives every member every partition, so that none idles beside a backlog. In a group that is too large
+//! for that it cuts ranges that overlap as far as possible.
 
 use std::collections::BTreeSet;
 
 /// With different subscriptions one move can make another possible; so many rounds look for those.
 const ROUNDS_MAX: usize = 10;
+/// `simple` lets ranges overlap while a group has no more pairs of a member and a partition.
+const SHARED_PAIRS_MAX: usize = 8192;
 /// The work of one change of an ordered set, where looking at a partition is 1.
 const MOVE_COST: usize = 8;
 
@@ -64,6 +67,8 @@ pub(super) struct Plan {
     /// The members that this round has yet to look at, by their number of partitions.
     donors: BTreeSet<(usize, usize)>,
     rounds: usize,
+    /// For `simple`: how many members a partition may have.
+    overlap: Option<usize>,
     has_moved: bool,
 }
 
@@ -176,6 +181,10 @@ impl Plan {
     }
 
     fn cut_next(&mut self) -> usize {
+        let overlap = *self.overlap.get_or_insert_with(|| {
+            let partitions: usize = self.topics.iter().map(|it| it.is_taken.len()).sum();
+            (SHARED_PAIRS_MAX / partitions.max(1)).max(1)
+        });
         let (index, topic) = (self.next.0, &self.topics[self.next.0]);
         self.next.0 += 1;
         let (count, subscribers) = (
@@ -192,12 +201,16 @@ impl Plan {
             .iter_mut()
             .filter(|it| topic.subscriptions.binary_search(&it.subscription).is_ok());
         if self.assignor == Assignor::Simple {
+            let mut work = count + subscribers;
             for (place, share) in shares.enumerate() {
                 let range =
-                    place * count / subscribers..((place + 1) * count).div_ceil(subscribers);
-                share.partitions.extend(range.map(|it| (index, it as i32)));
+                    place * count / subscribers..((place + overlap) * count).div_ceil(subscribers);
+                work += range.len().min(count);
+                share
+                    .partitions
+                    .extend(range.take(count).map(|it| (index, (it % count) as i32)));
             }
-            return count + subscribers;
+            return work;
         }
         for (place, share) in shares.take(count).enumerate() {
             share.partitions.extend(

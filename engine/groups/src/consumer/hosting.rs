@@ -74,6 +74,8 @@ impl Group {
             Membership::Classic(classic) => classic.fire(turn),
             Membership::Consumer(_, wake_ns) => {
                 *wake_ns = u64::MAX;
+                self.remind_leaders(turn);
+                self.note_appeared_topics(turn);
                 self.step_consumers(turn, |consumers, turn| consumers.fire(turn));
             }
         }
@@ -165,6 +167,26 @@ impl Group {
         live.peek()
             .is_some()
             .then(|| ConsumerGroup::decode(now, live))
+    }
+
+    /// A heartbeat, which for a share group also settles where it starts.
+    fn subscribing_heartbeat(
+        &mut self,
+        turn: &mut Turn<'_>,
+        request: &ConsumerHeartbeat,
+    ) -> Result<ConsumerHeartbeatAnswer, Rejection> {
+        self.note_appeared_topics(turn);
+        let subscribes = request.extension.kind() == GroupKind::Share && request.epoch >= 0;
+        let names = request.topics.as_deref().filter(|_| subscribes);
+        let unread = self.unread_topics(turn.topics, names.unwrap_or_default());
+
+        // The subscription must not reach the log alone: its topics would count as having appeared later.
+        let first = turn.actions.len();
+        let answer = self.consumer_heartbeat(turn, request)?;
+        if let Some(batch) = self.note_subscribed(turn, unread) {
+            turn.actions.insert(first, Action::Write(batch));
+        }
+        Ok(answer)
     }
 
     fn consumer_heartbeat(
@@ -299,7 +321,7 @@ impl Coordinator {
             here.group_or_new(&Arc::from(request.group.as_str()));
         }
         self.step(now, index, &request.group, out, |group, turn| {
-            let result = group.consumer_heartbeat(turn, request);
+            let result = group.subscribing_heartbeat(turn, request);
             let has_news =
                 !turn.actions.is_empty() || result.as_ref().is_ok_and(|it| it.assignment.is_some());
             let action = if has_news {

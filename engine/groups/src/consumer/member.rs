@@ -128,6 +128,8 @@ impl Owners {
 
 #[derive(Debug, Default)]
 pub(super) struct Member {
+    /// Of a worker: the session that may deliver a last attempt to it, and until when.
+    pub permit: (i64, u64),
     pub profile: Profile,
     pub epoch: i32,
     /// The epoch that it has if it missed the last response.

@@ -18,6 +18,7 @@ use crate::consumer::kind::GroupKind;
 use crate::consumer::streams::Application;
 use crate::consumer::streams::messages::Process;
 use crate::log_records::{Key, decode_key};
+use crate::share::removals::Removals;
 use crate::{DeliveryState, Protocol};
 
 /// The kinds of keys.
@@ -30,6 +31,8 @@ pub(crate) const CURRENT: i16 = 8;
 pub(crate) const TOPOLOGY: i16 = 4;
 /// Only of share groups. Its key has a partition in place of a member.
 pub(crate) const DELIVERY: i16 = 9;
+/// Likewise.
+pub(crate) const REMOVALS: i16 = 10;
 pub(super) const OF_MEMBER: [i16; 3] = [MEMBER, TARGET, CURRENT];
 /// The tagged field of a member's record with [`Profile::principal`].
 const PRINCIPAL_TAG: u32 = OWN_TAG + 1;
@@ -60,7 +63,7 @@ enum Value {
 pub(crate) fn key(of: GroupKind, kind: i16, group: &str, member: &str) -> Vec<u8> {
     stored::key(
         of as i16 + kind,
-        &[group, member][..1 + usize::from(OF_MEMBER.contains(&kind) || kind == DELIVERY)],
+        &[group, member][..1 + usize::from(OF_MEMBER.contains(&kind) || kind >= DELIVERY)],
     )
 }
 
@@ -239,6 +242,9 @@ pub fn describe(kind: i16, value: &[u8]) -> Result<String, DecodeError> {
     if GroupKind::split(kind).1 == DELIVERY {
         return DeliveryState::decode(value).map(|it| format!("{it:?}"));
     }
+    if GroupKind::split(kind).1 == REMOVALS {
+        return Removals::decode(value).map(|it| format!("{it:?}"));
+    }
     Value::decode(kind, value).map(|it| format!("{it:?}"))
 }
 
@@ -297,7 +303,7 @@ impl ConsumerGroup {
                 continue;
             };
             group.kind = GroupKind::split(kind).0;
-            if GroupKind::split(kind).1 == DELIVERY {
+            if let DELIVERY | REMOVALS = GroupKind::split(kind).1 {
                 continue;
             }
             let (member, found) = members.entry(member).or_default();

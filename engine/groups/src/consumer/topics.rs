@@ -35,6 +35,14 @@ pub(crate) struct Topics {
     pub version: u64,
 }
 
+impl Topics {
+    /// 0 for an unknown topic.
+    pub fn partitions_of(&self, topic: TopicId) -> i32 {
+        let known = self.names.get(&topic).and_then(|it| self.by_name.get(it));
+        known.map_or(0, |(_, count)| *count as i32)
+    }
+}
+
 impl Coordinator {
     /// A topic has this id and so many partitions, or is deleted.
     pub fn set_topic(&mut self, name: &Arc<str>, topic: Option<(TopicId, u32)>) {

@@ -15,12 +15,14 @@ use crate::group::Group;
 use crate::log_records::{Key, decode_key};
 use crate::partition::{RecordKey, Records};
 use crate::port::Ticket;
+use crate::share::call::PermitRequest;
+use crate::share::starts::{FirstState, NEW_STATES_MAX};
 use crate::share::state::OFFSET_MAX;
 use crate::slot::Slot;
 use crate::turn::{Action, Turn};
 use crate::{Coordinator, DeliveryState, GroupAnswer, GroupKind, GroupState, Outbox};
 
-type Address = (TopicId, i32);
+pub(crate) type Address = (TopicId, i32);
 
 pub type ShareStates = BTreeMap<Address, DeliveryState>;
 /// About what the record of an idle state takes, beside the group id.
@@ -36,6 +38,8 @@ pub enum ShareCommand {
     },
     /// An older or repeated save changes nothing, but tells whether its leader is fenced.
     Save(Address, DeliveryState),
+    /// Takes, prolongs or returns a worker's permit for last attempts. POLICY_VIOLATION denies it.
+    Permit(PermitRequest),
     /// Returns all states, without their runs.
     Describe,
     /// Starts partitions at these offsets. It creates the group, which has to be empty.
@@ -44,10 +48,11 @@ pub enum ShareCommand {
     Delete(BTreeSet<TopicId>),
 }
 
-fn key_of(group: &str, (topic, number): Address) -> Vec<u8> {
+/// The key of a partition's record of this kind.
+pub(super) fn key_of(kind: i16, group: &str, (topic, number): Address) -> Vec<u8> {
     records::key(
         GroupKind::Share,
-        DELIVERY,
+        kind,
         group,
         &format!("{:032x}:{number}", u128::from_be_bytes(topic.0)),
     )
@@ -69,7 +74,7 @@ pub fn partition_of(key: &[u8]) -> Option<Address> {
 }
 
 impl Group {
-    fn state_slots(&self) -> impl Iterator<Item = (Address, &Slot<Arc<[u8]>>)> {
+    pub(super) fn state_slots(&self) -> impl Iterator<Item = (Address, &Slot<Arc<[u8]>>)> {
         let records = self
             .consumer_records
             .iter()
@@ -77,44 +82,60 @@ impl Group {
         records.filter_map(|(key, slot)| Some((partition_of(key)?, slot)))
     }
 
-    /// The committed states, without their runs.
-    pub(crate) fn share_states(&self) -> impl Iterator<Item = (Address, DeliveryState)> {
-        self.state_slots().filter_map(|(partition, slot)| {
-            Some((
-                partition,
-                DeliveryState {
-                    runs: Vec::new(),
-                    ..DeliveryState::decode(slot.durable()?).ok()?
-                },
-            ))
-        })
+    /// The committed states of the partitions in which the group has started, without their runs.
+    pub(crate) fn share_states(
+        &self,
+        topics: &Topics,
+    ) -> impl Iterator<Item = (Address, DeliveryState)> + use<'_> {
+        let stored = self.state_slots().filter_map(|(partition, slot)| {
+            let state = DeliveryState {
+                runs: Vec::new(),
+                removed: self.removed(partition),
+                ..DeliveryState::decode(slot.durable()?).ok()?
+            };
+            (state.start >= 0).then_some((partition, state))
+        });
+        let later = self.later_partitions(topics).into_iter();
+        stored.chain(later.map(|partition| (partition, DeliveryState::default())))
     }
 
     /// Removes the states of unknown topics that were last saved before `before_ms`. Others never expire.
-    /// Returns whether the group had none.
+    /// Returns whether the group had started nowhere.
     pub(crate) fn expire_states(
         &self,
         topics: &Topics,
         before_ms: Timestamp,
         batch: &mut Records,
     ) -> bool {
-        for (partition, state) in self.share_states() {
-            if !topics.names.contains_key(&partition.0) && state.saved_ms < before_ms {
-                batch.consumer(&self.id, &key_of(&self.id, partition), None);
+        let mut has_started = false;
+        for (partition, slot) in self.state_slots() {
+            let state = slot.latest().and_then(|it| DeliveryState::decode(it).ok());
+            has_started |= state.as_ref().is_none_or(|it| it.start >= 0);
+            if !topics.names.contains_key(&partition.0)
+                && state.is_some_and(|it| it.saved_ms < before_ms)
+            {
+                self.remove_state(batch, partition);
+                // The next sweep removes the rest of the group.
+                has_started = true;
             }
         }
-        self.state_slots().next().is_none()
+        !has_started
     }
 
-    fn latest_state(&self, key: &[u8]) -> Result<Option<DeliveryState>, ErrorCode> {
-        let bytes = self.consumer_records.get(key).and_then(Slot::latest);
+    pub(super) fn has_state(&self, partition: Address) -> bool {
+        self.latest_state(partition) != Ok(None)
+    }
+
+    fn latest_state(&self, partition: Address) -> Result<Option<DeliveryState>, ErrorCode> {
+        let key = key_of(DELIVERY, &self.id, partition);
+        let bytes = self.consumer_records.get(&key[..]).and_then(Slot::latest);
         bytes
             .map(|it| DeliveryState::decode(it))
             .transpose()
             .map_err(|_| INCOMPLETE)
     }
 
-    fn check_room(&self, turn: &Turn<'_>, added: usize) -> Result<(), ErrorCode> {
+    pub(super) fn check_room(&self, turn: &Turn<'_>, added: usize) -> Result<(), ErrorCode> {
         let members = self.consumers().map_or(0, |it| it.member_count());
         let states = self.consumer_records.len().saturating_sub(3 * members) + added;
         if added > 0 && states * (STATE_BYTES + self.id.len()) > turn.group_bytes_max {
@@ -123,9 +144,54 @@ impl Group {
         Ok(())
     }
 
-    fn put_state(&self, batch: &mut Records, key: &[u8], state: &mut DeliveryState) {
+    pub(super) fn put_state(
+        &self,
+        batch: &mut Records,
+        partition: Address,
+        state: &mut DeliveryState,
+    ) {
         state.saved_ms = batch.timestamp();
-        batch.consumer(&self.id, key, Some(&state.encode()));
+        let key = key_of(DELIVERY, &self.id, partition);
+        batch.consumer(&self.id, &key, Some(&state.encode()));
+    }
+
+    fn remove_state(&self, batch: &mut Records, partition: Address) {
+        batch.consumer(&self.id, &key_of(DELIVERY, &self.id, partition), None);
+        self.forget_removed(batch, partition);
+    }
+
+    /// The state with which a partition that has none begins. Adds those that have to precede it.
+    fn begin_state(
+        &self,
+        turn: &Turn<'_>,
+        partition: Address,
+        batch: &mut Records,
+    ) -> Result<DeliveryState, ErrorCode> {
+        let (topic, number) = partition;
+        match self.first_state(turn.topics, partition) {
+            FirstState::Original { .. } if self.state() == GroupState::Empty => {
+                Err(ErrorCode::GroupIdNotFound)
+            }
+            FirstState::Original { last } => {
+                self.check_room(turn, 1 + usize::from(last.is_some()))?;
+                if let Some(last) = last {
+                    self.put_state(batch, (topic, last), &mut DeliveryState::undecided());
+                }
+                Ok(DeliveryState::undecided())
+            }
+            FirstState::Later { from } => {
+                let before = from..number;
+                self.check_room(turn, before.len() + 1)?;
+                for earlier in before.clone().take(NEW_STATES_MAX) {
+                    self.put_state(batch, (topic, earlier), &mut DeliveryState::default());
+                }
+                // The leader repeats its call, which then adds the next ones.
+                if before.len() > NEW_STATES_MAX {
+                    return Err(ErrorCode::CoordinatorLoadInProgress);
+                }
+                Ok(DeliveryState::default())
+            }
+        }
     }
 
     fn perform(
@@ -146,18 +212,9 @@ impl Group {
                 leader_epoch,
                 lease,
             } => {
-                let key = key_of(&self.id, partition);
-                let mut state = match self.latest_state(&key)? {
+                let mut state = match self.latest_state(partition)? {
                     Some(known) => known,
-                    None if is_empty => return Err(ErrorCode::GroupIdNotFound),
-                    None => {
-                        self.check_room(turn, 1)?;
-                        DeliveryState {
-                            start: -1,
-                            end: -1,
-                            ..DeliveryState::default()
-                        }
-                    }
+                    None => self.begin_state(turn, partition, batch)?,
                 };
                 if leader_epoch < state.leader_epoch {
                     return Err(ErrorCode::FencedStateEpoch);
@@ -167,22 +224,29 @@ impl Group {
                     state.lease = lease;
                     state.leader_epoch = leader_epoch;
                     state.in_flight = 0;
-                    self.put_state(batch, &key, &mut state);
+                    self.put_state(batch, partition, &mut state);
                 }
                 states.insert(partition, state);
             }
             ShareCommand::Save(partition, mut state) => {
-                let key = key_of(&self.id, partition);
                 let known = self
-                    .latest_state(&key)?
+                    .latest_state(partition)?
                     .filter(|it| it.state_epoch == state.state_epoch || mutant("Q05"));
                 let known = known.ok_or(ErrorCode::FencedStateEpoch)?;
                 if state.sequence > known.sequence || mutant("Q06") {
                     (state.lease, state.leader_epoch) = (known.lease, known.leader_epoch);
-                    self.put_state(batch, &key, &mut state);
+                    self.put_state(batch, partition, &mut state);
+                    self.count_removed(batch, partition, &state);
                 }
             }
-            ShareCommand::Describe => states.extend(self.share_states()),
+            ShareCommand::Permit(request) => {
+                let group = self.share_group().expect("its kind was checked");
+                let duration_ms = request.duration_ms.max(0) as u64;
+                if !group.grant_permit(turn.now, &request.member, request.session, duration_ms) {
+                    return Err(ErrorCode::PolicyViolation);
+                }
+            }
+            ShareCommand::Describe => states.extend(self.share_states(turn.topics)),
             ShareCommand::Reset(_) | ShareCommand::Delete(_) if !is_empty => {
                 return Err(ErrorCode::NonEmptyGroup);
             }
@@ -200,7 +264,7 @@ impl Group {
                 && topics.contains(&partition.0)
                 && slot.latest().is_some()
             {
-                batch.consumer(&self.id, key, None);
+                self.remove_state(batch, partition);
                 deleted.insert(partition, DeliveryState::default());
             }
         }
@@ -210,23 +274,19 @@ impl Group {
     fn reset_states(
         &mut self,
         turn: &mut Turn<'_>,
-        offsets: BTreeMap<Address, i64>,
+        mut offsets: BTreeMap<Address, i64>,
         batch: &mut Records,
     ) -> Result<(), ErrorCode> {
-        let (mut added, mut resets) = (0, Vec::with_capacity(offsets.len()));
-        for (partition, offset) in offsets {
-            let key = key_of(&self.id, partition);
-            let known = self.latest_state(&key);
-            added += usize::from(known == Ok(None));
-            let leader_epoch = known.ok().flatten().map_or(0, |it| it.leader_epoch);
-            resets.push((key, leader_epoch, offset));
-        }
+        self.add_unnamed(turn.topics, &mut offsets);
+        let added = offsets.keys().filter(|it| !self.has_state(**it)).count();
         self.check_room(turn, added)?;
 
         if self.kind().is_none() {
             self.found(turn, GroupKind::Share);
         }
-        for (key, leader_epoch, offset) in resets {
+        for (partition, offset) in offsets {
+            let known = self.latest_state(partition).ok().flatten();
+            let leader_epoch = known.map_or(0, |it| it.leader_epoch);
             let start = offset.clamp(-1, OFFSET_MAX);
             let mut state = DeliveryState {
                 state_epoch: turn.ids.next_u64() as i64,
@@ -235,9 +295,25 @@ impl Group {
                 end: start,
                 ..DeliveryState::default()
             };
-            self.put_state(batch, &key, &mut state);
+            self.put_state(batch, partition, &mut state);
+            self.forget_removed(batch, partition);
         }
         Ok(())
+    }
+
+    /// Adds offsets to a reset, so that the partitions which it does not name start where they would have.
+    fn add_unnamed(&self, topics: &Topics, offsets: &mut BTreeMap<Address, i64>) {
+        let highest = BTreeMap::from_iter(offsets.keys().copied());
+        for (topic, number) in highest {
+            let (unnamed, offset) = match self.first_state(topics, (topic, number)) {
+                FirstState::Original { last: None } => continue,
+                FirstState::Original { last: Some(last) } => (last..last + 1, -1),
+                FirstState::Later { from } => (from..number, 0),
+            };
+            for other in unnamed {
+                offsets.entry((topic, other)).or_insert(offset);
+            }
+        }
     }
 }
 
@@ -260,12 +336,15 @@ impl Coordinator {
             ShareCommand::Load { partition, .. } => here
                 .is_uncertain(&RecordKey::Consumer(
                     id.into(),
-                    key_of(id, *partition).into(),
+                    key_of(DELIVERY, id, *partition).into(),
                 ))
                 .then_some(INCOMPLETE)
                 .filter(|_| !mutant("Q07")),
             ShareCommand::Reset(_) => lacks_room.then_some(ErrorCode::PolicyViolation),
-            ShareCommand::Save(..) | ShareCommand::Describe | ShareCommand::Delete(_) => None,
+            ShareCommand::Save(..)
+            | ShareCommand::Permit(_)
+            | ShareCommand::Describe
+            | ShareCommand::Delete(_) => None,
         };
         if let Some(error) = error {
             return self.answer(ticket, GroupAnswer::Share(Err(error)), out);

@@ -2,6 +2,7 @@
 
 use highwater_base::Timestamp;
 use highwater_wire::error::DecodeError;
+use highwater_wire::reader::Reader;
 use highwater_wire::stored;
 use highwater_wire::writer::Fixed;
 
@@ -28,7 +29,10 @@ pub struct DeliveryState {
     /// Totals since the last reset.
     pub redeliveries: i64,
     pub archived: i64,
-    /// Only [`crate::Window`] reads them.
+    /// Unfinished records that retention or a deletion has removed: in a save those since the load, and in
+    /// a description the total. It is stored apart, so [`DeliveryState::encode`] leaves it out.
+    pub removed: i64,
+    /// The gap, length, deliveries and status of each run of unfinished records, as varints.
     pub runs: Vec<u8>,
 }
 
@@ -40,6 +44,14 @@ impl DeliveryState {
             .saturating_sub(self.end)
             .max(0)
             .saturating_add(self.unfinished)
+    }
+
+    /// Whether records wait for their dead letters.
+    #[must_use]
+    pub fn has_dead(&self) -> bool {
+        let mut reader = Reader::new(&self.runs);
+        let numbers = std::iter::from_fn(|| reader.varlong("run").ok());
+        numbers.skip(3).step_by(4).any(|status| status != 0)
     }
 
     #[must_use]
@@ -78,6 +90,7 @@ impl DeliveryState {
             in_flight: reader.fixed("in flight")?,
             redeliveries: reader.fixed("redeliveries")?,
             archived: reader.fixed("archived")?,
+            removed: 0,
             runs: reader.rest().to_vec(),
         };
         let numbers = [

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! admit ─> available ──acquire──> held ──accept──> finished
-//!              ^──release, expiry──┤                  ^
-//!                                  └─reject, limit─> dead ──archive
+//!              ^                   │                  ^
+//!           delayed <──release, ───┤                  │
+//!                      expiry      └─reject, limit─> dead ──archive
 //! ```
 //!
 //! Finished records take no memory, so a slow record holds up no others.
@@ -20,6 +21,7 @@ use highwater_wire::writer::put_varlong;
 
 use crate::DeliveryState;
 use crate::memory::tree_bytes;
+use crate::share::redelivery::{Backoff, Company, Halt};
 
 /// A batch may exceed the limit on locks, up to so many unfinished records.
 const UNFINISHED_MAX: i64 = 16_384;
@@ -74,6 +76,8 @@ pub struct DeadLetter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Status {
     Available,
+    /// Available from this time on.
+    Delayed(u64),
     Held(Lock),
     Dead(Cause),
 }
@@ -92,17 +96,29 @@ impl Run {
         matches!(self.status, Status::Held(it) if it.holder == holder)
     }
 
-    fn released(self, limit: i16) -> Run {
-        let status = if self.deliveries < limit {
-            Status::Available
-        } else {
-            Status::Dead(Cause::Exhausted)
+    /// When its status changes by itself.
+    fn deadline_ns(&self) -> u64 {
+        match self.status {
+            Status::Delayed(until_ns) | Status::Held(Lock { until_ns, .. }) => until_ns,
+            Status::Available | Status::Dead(_) => u64::MAX,
+        }
+    }
+
+    fn is_waiting(&self) -> bool {
+        matches!(self.status, Status::Available | Status::Delayed(_))
+    }
+
+    fn released(self, now: Now, limit: i16, backoff: Backoff) -> Run {
+        let status = match backoff.delay_ms(self.deliveries) {
+            _ if self.deliveries >= limit => Status::Dead(Cause::Exhausted),
+            0 => Status::Available,
+            delay_ms => Status::Delayed(now.plus_ms(delay_ms)),
         };
         Run { status, ..self }
     }
 }
 
-/// See the module.
+/// The unfinished records of one share group in one partition.
 #[derive(Debug, Default)]
 pub struct Window {
     /// Disjoint, before `end`, and keyed by their ends.
@@ -110,15 +126,19 @@ pub struct Window {
     end: i64,
     /// The records of each status.
     available: i64,
+    delayed: i64,
     held: i64,
     dead: i64,
-    /// No lock expires before.
+    /// No lock or delay ends before.
     expires_ns: u64,
     redeliveries: i64,
     archived: i64,
+    /// Since it was restored.
+    removed: i64,
     /// From the settings of the group.
     pub delivery_limit: i16,
     pub locks_max: i64,
+    pub backoff: Backoff,
     /// Something has changed that has to be saved. Acquiring is no such change.
     pub is_dirty: bool,
 }
@@ -168,7 +188,7 @@ impl Window {
         let mut end = 0;
         for run in self.runs.values() {
             let (deliveries, status) = match run.status {
-                Status::Available => (run.deliveries, 0),
+                Status::Available | Status::Delayed(_) => (run.deliveries, 0),
                 Status::Held(_) if mutant("Q03") => continue,
                 Status::Held(_) => (run.deliveries - 1, 0),
                 Status::Dead(cause) => (run.deliveries, cause as i64),
@@ -190,6 +210,7 @@ impl Window {
             in_flight: self.held,
             redeliveries: self.redeliveries,
             archived: self.archived,
+            removed: self.removed,
             runs,
             ..DeliveryState::default()
         }
@@ -214,7 +235,7 @@ impl Window {
 
     #[must_use]
     pub fn unfinished(&self) -> i64 {
-        self.available + self.held + self.dead
+        self.available + self.delayed + self.held + self.dead
     }
 
     fn room(&self) -> i64 {
@@ -229,6 +250,7 @@ impl Window {
     fn count(&mut self, status: Status) -> &mut i64 {
         match status {
             Status::Available => &mut self.available,
+            Status::Delayed(_) => &mut self.delayed,
             Status::Held(_) => &mut self.held,
             Status::Dead(_) => &mut self.dead,
         }
@@ -239,9 +261,7 @@ impl Window {
             return;
         }
         *self.count(run.status) += run.end - run.start;
-        if let Status::Held(lock) = run.status {
-            self.expires_ns = self.expires_ns.min(lock.until_ns);
-        }
+        self.expires_ns = self.expires_ns.min(run.deadline_ns());
         if let Some(&before) = self.runs.get(&run.start)
             && (before.status, before.deliveries) == (run.status, run.deliveries)
         {
@@ -297,7 +317,9 @@ impl Window {
             };
             offsets.start = part.end;
             let new = change(part);
-            self.is_dirty |= !new.is_some_and(|it| matches!(it.status, Status::Held(_)));
+            // A save shows neither a renewal nor the end of a delay.
+            let is_unseen = |it: Run| matches!(it.status, Status::Held(_)) || part.is_waiting();
+            self.is_dirty |= !new.is_some_and(is_unseen);
             self.replace(part, new);
         }
     }
@@ -337,30 +359,39 @@ impl Window {
             self.end = offsets.end;
             self.is_dirty = true;
         }
-        self.change(offsets, |it| it.status == Status::Available, |_| None);
+        self.change(offsets, Run::is_waiting, |_| None);
     }
 
-    /// Locks up to `max` available records within `offsets`, and returns whether `out` may grow further.
+    /// The log now starts here. Counts and returns the offsets before it that no worker will get.
+    pub fn remove_before(&mut self, log_start: i64) -> i64 {
+        if self.start() >= log_start {
+            return 0;
+        }
+        let (end, unfinished) = (self.end, self.unfinished());
+        self.skip(0..log_start);
+
+        let removed = (self.end - end) + (unfinished - self.unfinished());
+        self.removed += removed * i64::from(!mutant("Q18"));
+        removed
+    }
+
+    /// Locks up to `max` available records within `offsets`, as far as they may join `company`.
     ///
-    /// A record gets its last attempt alone, so that one which crashes its workers exhausts no others.
+    /// # Errors
+    /// Why an available record is left.
     pub fn acquire(
         &mut self,
         mut offsets: Range<i64>,
         lock: Lock,
         mut max: i64,
+        company: &mut Company,
         out: &mut Vec<Acquired>,
-    ) -> bool {
+    ) -> Result<(), Halt> {
         while let Some(mut part) = self.first_available(offsets.clone()) {
             let deliveries = part.deliveries.saturating_add(1);
-            let is_last = deliveries >= self.delivery_limit.max(2);
-            if max <= 0 || is_last && !out.is_empty() {
-                return false;
-            }
-            let count = if is_last {
-                1
-            } else {
-                max.min(part.end - part.start)
-            };
+            let wanted = max.min(part.end - part.start);
+            let count = company.admit(wanted, deliveries, self.delivery_limit, self.locks_max)?;
+
             part.end = part.start + count;
             offsets.start = part.end;
             max -= count;
@@ -382,18 +413,20 @@ impl Window {
                     deliveries,
                 }),
             }
-            if is_last {
-                return false;
-            }
         }
-        true
+        Ok(())
     }
 
     /// Applies disjoint acknowledgements. A renewed record gets `lock`.
     ///
     /// # Errors
     /// INVALID_RECORD_STATE unless the holder has all the records. Nothing changes then.
-    pub fn acknowledge(&mut self, lock: Lock, all: &[Acknowledgement]) -> Result<(), ErrorCode> {
+    pub fn acknowledge(
+        &mut self,
+        now: Now,
+        lock: Lock,
+        all: &[Acknowledgement],
+    ) -> Result<(), ErrorCode> {
         for Acknowledgement { offsets, .. } in all {
             let held = self
                 .within(offsets.clone())
@@ -402,14 +435,14 @@ impl Window {
                 return Err(ErrorCode::InvalidRecordState);
             }
         }
-        let limit = self.delivery_limit;
+        let (limit, backoff) = (self.delivery_limit, self.backoff);
         for it in all {
             self.change(
                 it.offsets.clone(),
                 |_| true,
                 |run| match it.disposition {
                     Disposition::Accept => None,
-                    Disposition::Release => Some(run.released(limit)),
+                    Disposition::Release => Some(run.released(now, limit, backoff)),
                     Disposition::Reject => Some(Run {
                         status: Status::Dead(Cause::Rejected),
                         ..run
@@ -424,20 +457,29 @@ impl Window {
         Ok(())
     }
 
+    /// When the last lock of a session expires; `None` if it holds nothing.
+    #[must_use]
+    pub fn locked_until_ns(&self, holder: Holder) -> Option<u64> {
+        let runs = self.runs.values().take_while(|_| self.held > 0);
+        runs.filter(|it| it.is_held_by(holder))
+            .map(Run::deadline_ns)
+            .max()
+    }
+
     /// Releases all records of a session that has ended.
-    pub fn release(&mut self, holder: Holder) {
-        let limit = self.delivery_limit;
+    pub fn release(&mut self, now: Now, holder: Holder) {
+        let (limit, backoff) = (self.delivery_limit, self.backoff);
         self.change(
             0..self.end,
             |it| it.is_held_by(holder),
-            |it| Some(it.released(limit)),
+            |it| Some(it.released(now, limit, backoff)),
         );
     }
 
     /// When [`Window::expire`] may have work.
     #[must_use]
     pub fn deadline_ns(&self) -> u64 {
-        if self.held > 0 {
+        if self.held + self.delayed > 0 {
             self.expires_ns
         } else {
             u64::MAX
@@ -448,20 +490,24 @@ impl Window {
         if !now.reached(self.deadline_ns()) {
             return;
         }
-        let until_ns = |it: &Run| {
-            if let Status::Held(lock) = it.status {
-                lock.until_ns
-            } else {
-                u64::MAX
-            }
+        let (limit, backoff) = (self.delivery_limit, self.backoff);
+        let after = |run: Run| match run.status {
+            Status::Held(_) => run.released(now, limit, backoff),
+            Status::Available | Status::Delayed(_) | Status::Dead(_) => Run {
+                status: Status::Available,
+                ..run
+            },
         };
-        let limit = self.delivery_limit;
         self.change(
             0..self.end,
-            |it| now.reached(until_ns(it)),
-            |it| Some(it.released(limit)),
+            |it| now.reached(it.deadline_ns()),
+            |it| Some(after(it)),
         );
-        self.expires_ns = self.runs.values().map(until_ns).fold(u64::MAX, u64::min);
+        self.expires_ns = self
+            .runs
+            .values()
+            .map(Run::deadline_ns)
+            .fold(u64::MAX, u64::min);
     }
 
     /// The records that wait to be archived.

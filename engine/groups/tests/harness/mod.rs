@@ -51,6 +51,7 @@ pub struct World {
     pub answered: BTreeMap<Ticket, usize>,
     pub truncations: usize,
     pub not_accepted: usize,
+    pub reminders: Vec<highwater_groups::Reminder>,
     pub next_offset: i64,
     next_ticket: u64,
     restarts: u64,
@@ -71,6 +72,7 @@ impl World {
             answered: BTreeMap::new(),
             truncations: 0,
             not_accepted: 0,
+            reminders: Vec::new(),
             next_offset: 0,
             next_ticket: 0,
             restarts: 0,
@@ -109,6 +111,7 @@ impl World {
                     self.answers.insert(ticket, answer);
                 }
                 Output::Append { write, batch, .. } => self.in_flight.push_back((write, batch)),
+                Output::Order(reminder) => self.reminders.push(reminder),
                 Output::Reload { .. } => unreachable!("groups undo failed writes themselves"),
                 Output::LossNotAccepted { .. } => self.not_accepted += 1,
                 Output::TruncateBefore { offset, .. } => {

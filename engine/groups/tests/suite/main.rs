@@ -9,6 +9,7 @@ mod durability;
 mod parties;
 mod scenarios;
 mod share;
+mod share_starts;
 mod share_targets;
 mod simulation;
 mod streams;

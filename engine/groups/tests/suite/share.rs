@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use highwater_base::prng::Prng;
-use highwater_base::{CoreId, ErrorCode, TopicId};
+use highwater_base::{CoreId, ErrorCode, Now, TopicId};
 use highwater_groups::{
-    Acknowledgement, DeliveryState, Disposition, GroupAnswer, GroupRequest, Holder, Lock,
-    QueueCall, ShareCommand, ShareStates, Window,
+    Acknowledgement, Backoff, Company, DeliveryState, Disposition, GroupAnswer, GroupRequest,
+    Holder, Lock, QueueCall, ShareCommand, ShareStates, Window,
 };
 
 use crate::harness::{GROUP, World, config};
@@ -22,6 +22,7 @@ fn the_window_agrees_with_a_table_of_records() {
         let mut model = BTreeMap::<i64, (i16, Option<u64>)>::new();
         for _ in 0..300 {
             window.delivery_limit = 3;
+            window.locks_max = 100;
             let session = prng.below(2);
             let lock = Lock {
                 holder: Holder {
@@ -54,7 +55,9 @@ fn the_window_agrees_with_a_table_of_records() {
                 }
                 3..6 => {
                     let mut out = Vec::new();
-                    window.acquire(offsets, lock, 2, &mut out);
+                    let mut company = Company::default();
+                    company.allows_last_attempt = true;
+                    let _ = window.acquire(offsets, lock, 2, &mut company, &mut out);
                     for it in out {
                         for at in it.offsets {
                             let before = model.insert(at, (it.deliveries, Some(session)));
@@ -75,7 +78,10 @@ fn the_window_agrees_with_a_table_of_records() {
                         offsets: offsets.clone(),
                         disposition,
                     }];
-                    assert_eq!(window.acknowledge(lock, &all).is_ok(), holds);
+                    assert_eq!(
+                        window.acknowledge(Now::default(), lock, &all).is_ok(),
+                        holds
+                    );
                     for at in offsets.filter(|_| holds) {
                         let (count, _) = model.remove(&at).unwrap();
                         let by = (count == 3 || disposition == Disposition::Reject).then_some(DEAD);
@@ -90,6 +96,64 @@ fn the_window_agrees_with_a_table_of_records() {
             assert!(window.dead().map(|it| it.offset).eq(dead.copied()));
         }
     }
+}
+
+#[test]
+fn a_released_record_waits_twice_as_long_each_time() {
+    let at = |ms: u64| Now {
+        monotonic_ns: ms * 1_000_000,
+        ..Now::default()
+    };
+    let holder = Holder {
+        core: CoreId(0),
+        session: 1,
+    };
+    let lock = Lock {
+        holder,
+        until_ns: u64::MAX - 1,
+    };
+    let mut window = Window::default();
+    window.delivery_limit = 9;
+    window.locks_max = 10;
+    window.backoff = Backoff {
+        first_ms: 100,
+        max_ms: 1000,
+    };
+    window.admit(0..1);
+
+    for (released_ms, due_ms) in [(0, 100), (100, 300)] {
+        window
+            .acquire(0..1, lock, 1, &mut Company::default(), &mut Vec::new())
+            .unwrap();
+        window.release(at(released_ms), holder);
+        window.expire(at(due_ms - 1));
+        assert_eq!((window.wanted(0), window.state().unfinished), (Some(1), 1));
+        window.expire(at(due_ms));
+        assert_eq!(window.wanted(0), Some(0));
+    }
+}
+
+#[test]
+fn removed_records_are_counted_unless_a_worker_holds_them() {
+    let holder = Holder {
+        core: CoreId(0),
+        session: 1,
+    };
+    let mut window = Window::default();
+    window.delivery_limit = 5;
+    window.admit(0..4);
+    let lock = Lock {
+        holder,
+        until_ns: 1,
+    };
+    window
+        .acquire(0..1, lock, 1, &mut Company::default(), &mut Vec::new())
+        .unwrap();
+
+    assert_eq!([window.remove_before(10), window.remove_before(10)], [9, 0]);
+    window.release(Now::default(), holder);
+    window.remove_before(10);
+    assert_eq!((window.state().removed, window.start()), (10, 10));
 }
 
 #[test]
@@ -115,7 +179,7 @@ fn corrupt_calls_are_decoded_or_rejected() {
     assert!((1..20_000).contains(&restored.count()));
 }
 
-fn ask(world: &mut World, command: ShareCommand) -> Result<ShareStates, ErrorCode> {
+pub fn ask(world: &mut World, command: ShareCommand) -> Result<ShareStates, ErrorCode> {
     match world.answer_to(GroupRequest::Share(GROUP.into(), Box::new(command))) {
         GroupAnswer::Share(it) => it,
         other => panic!("{other:?}"),

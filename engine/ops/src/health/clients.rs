@@ -152,6 +152,19 @@ pub(super) const RULES: &[Rule] = &[
         },
     ),
     rule(
+        "jobs-near-removal",
+        Notice,
+        "Add workers, raise the topic's retention, or delete the group if it is unused.",
+        |it| {
+            let near = it.now.cores.iter().flat_map(|core| &core.jobs_near_removal);
+            let pairs = Vec::from_iter(near.map(|(group, topic)| (&group[..], &topic[..])));
+            of_pairs(
+                "Retention will soon remove jobs that a queue has not finished.",
+                &pairs,
+            )
+        },
+    ),
+    rule(
         "transaction-open-too-long",
         Warning,
         "Consumers with read_committed wait for it. See `highwater transaction list`.",

@@ -222,6 +222,9 @@ const CASES: &[Case] = &[
         it.group.committed[0].lag = Some(10_001 + it.minute as i64);
     }),
     ("GroupStuck", "group-stuck", |it| it.group.committed[0].lag = Some(1)),
+    ("JobsNearRemoval", "jobs-near-removal", |it| {
+        it.core.jobs_near_removal = vec![("g".into(), "orders".into())];
+    }),
     ("Damage", "partitions-corrupt", |it| it.damage.with_holes = 1),
     ("CertificateExpiresSoon", "certificate-expiring", |it| it.expiry.authorities_s = Some(86_400)),
     ("CertificateExpiresSoon", "certificate-expiring", |it| it.expiry.lifetime_s = 365 * 86_400),

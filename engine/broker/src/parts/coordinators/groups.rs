@@ -17,7 +17,7 @@ use highwater_base::transaction::{Claim, Marker};
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{
     Coordinator as GroupCoordinator, GroupAnswer, GroupConfig, GroupKind, GroupLimits,
-    GroupRequest, OFFSETS_TOPIC, Output, ShareCommand, offsets_partition,
+    GroupRequest, OFFSETS_TOPIC, Output, Reminder, ShareCommand, offsets_partition,
 };
 use highwater_meta::config::NodeConfig;
 use highwater_meta::internal_topics::InternalTopic;
@@ -25,8 +25,10 @@ use highwater_meta::{Image, internal_topics};
 use highwater_store::superblock::{FORMAT_VERSION_COMPACTED, FORMAT_VERSION_QUEUES};
 
 use crate::base::client_state::{self, Limits};
+use crate::base::message::Message;
 use crate::core::Core;
 use crate::parts::host::{Coordinator, Host, HostContext, Input, MetadataEvent};
+use crate::parts::queues::mail::QueueMail;
 
 /// The groups of one core.
 pub type Groups = Host<GroupCoordinator>;
@@ -39,7 +41,7 @@ impl Coordinator for GroupCoordinator {
     type Request = GroupRequest;
     type Response = GroupAnswer;
     type Notice = Infallible;
-    type Order = Infallible;
+    type Order = Reminder;
     const TOPIC: &'static InternalTopic = internal_topics::OFFSETS;
 
     fn create(config: &NodeConfig, limits: &Limits, id_seed: u64) -> Self {
@@ -105,8 +107,11 @@ impl Coordinator for GroupCoordinator {
         self.marker_appended(partition, marker)
     }
 
-    fn perform(_: &mut Groups, _: &mut HostContext<'_>, order: Infallible) {
-        match order {}
+    fn perform(_: &mut Groups, cx: &mut HostContext<'_>, reminder: Reminder) {
+        cx.out.mail(
+            cx.core.id,
+            Message::Queue(Box::new(QueueMail::Remind(reminder))),
+        );
     }
 
     fn needed_format(request: &GroupRequest) -> u32 {

@@ -7,14 +7,13 @@ use highwater_base::{ErrorCode, Now, Offset, Timestamp};
 use highwater_meta::config::topic::Tightening;
 use highwater_port::Outbox;
 use highwater_store::{LogId, Retention};
-use highwater_tiering::host::Miss;
 
 use super::Queries;
 use super::ages::AgeSearch;
 use super::deletions::{first_kept, floor_of, objection};
 use crate::base::message::{Message, QueryResult, ReplyTo};
 use crate::base::preview::{Forecast, Proposal};
-use crate::core::Core;
+use crate::core::{Core, reader};
 
 /// Records that expire this soon count too. A retention of a few seconds deletes the newest records before
 /// anybody could correct it.
@@ -105,21 +104,11 @@ fn cut_at_any_age(
         ms: -1,
         ..tightening.retention
     };
-    let local = core.store.expired_end(now, log, by_size, Offset(i64::MAX));
-    if tightening.leaves_bucket || !core.tiers.serves(log) {
+    if tightening.leaves_bucket {
+        let local = core.store.expired_end(now, log, by_size, Offset(i64::MAX));
         return Ok(local.unwrap_or(core.store.log_start(log)));
     }
-
-    match core.tiers.start_under(&core.store, log, by_size, now) {
-        Ok(Some(start)) => Ok(start),
-        Ok(None) => {
-            let uploaded_end = Offset(core.tiers.span(log).map_or(0, |span| span.end));
-            Ok(local.unwrap_or_default().max(uploaded_end))
-        }
-        // The page is being loaded, and the client asks again.
-        Err(Miss::Pending) => Err(ErrorCode::OffsetNotAvailable),
-        Err(Miss::Lost) => Err(ErrorCode::KafkaStorageError),
-    }
+    reader::start_under(core, log, by_size, now)
 }
 
 fn forecast(core: &Core, log: LogId, proposal: Proposal, cut: Offset) -> Forecast {

@@ -5,8 +5,12 @@ use std::sync::Arc;
 
 use highwater_base::account::{Account, Charge, Need};
 use highwater_base::allowance::Allowance;
-use highwater_base::{CoreId, ErrorCode, Now, SharedSlice};
-use highwater_groups::{Acknowledgement, Acquired, Holder, QueueCall, Rejection, has_group_bytes};
+use highwater_base::{CoreId, ErrorCode, Now, SharedSlice, TopicId};
+use highwater_groups::{
+    Acknowledgement, Acquired, Demand, Finding, Holder, QueueCall, Rejection, Reminder,
+    has_group_bytes,
+};
+use highwater_meta::internal_topics::OFFSETS;
 use highwater_port::{ConnectionId, Outbox};
 use highwater_security::authorizer::Subject;
 
@@ -36,23 +40,11 @@ pub struct ShareRequest {
     pub until_ns: u64,
 }
 
-/// What a response still has room for.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Demand {
-    pub records: i64,
-    pub bytes: usize,
-    /// `records` is a strict limit, and not rounded up to a batch (KIP-1206).
-    pub is_exact: bool,
-    /// The response has records, so no batch may exceed `bytes`.
-    pub has_some: bool,
-}
-
 /// Whole batches, and the records in them that are now locked.
 #[derive(Default)]
 pub struct Delivery {
     pub batches: Vec<SharedSlice>,
     pub acquired: Vec<Acquired>,
-    pub records: i64,
     pub bytes: usize,
 }
 
@@ -72,7 +64,7 @@ pub struct ShareResponse {
 
 pub enum ToQueue {
     Acknowledge(Vec<Acknowledgement>),
-    /// After an empty delivery the session is queued. `is_new` marks its first visit.
+    /// A session that finds nothing is queued. `is_new` marks its first visit.
     Acquire {
         demand: Demand,
         is_new: bool,
@@ -83,8 +75,12 @@ pub enum ToQueue {
 }
 
 pub enum ToSession {
-    Acknowledged(Result<(), ErrorCode>),
-    Acquired(Result<Delivery, ErrorCode>),
+    Acknowledged {
+        result: Result<(), ErrorCode>,
+        /// When the last of the session's other locks expires.
+        locked_until_ns: Option<u64>,
+    },
+    Acquired(Result<(Finding, Delivery), ErrorCode>),
     /// There may be records. The session answers at once, with `Acquire` or `Pass`.
     Wake,
 }
@@ -106,18 +102,24 @@ pub enum QueueMail {
     Session(u64, Address, ToSession),
     /// Asks the leaders of partitions where they end.
     Measure(Vec<Address>, Measured),
+    /// From a coordinator on this core, for the leader of the partition.
+    Remind(Reminder),
+    /// A reminder has reached the leader.
+    Reminded(Reminder),
     /// The result of a queue's search for its start.
     Found(u64, Box<QueryResult>),
     /// The result of a call with this ticket.
     Called(u64, Result<Vec<u8>, ErrorCode>),
 }
 
-/// What waits for a call. The first number is a queue, or a measurement.
+/// What waits for a call. The first number is a queue, a session or a measurement.
 pub enum Awaited {
     Load(u64),
     Save(u64, i64),
     Letters(u64, Vec<i64>),
     End(u64, Address),
+    Permit(u64),
+    Nothing,
 }
 
 /// The mail for this core, and its calls in flight.
@@ -126,8 +128,13 @@ pub struct Post {
     pub inbox: VecDeque<QueueMail>,
     pub awaited: BTreeMap<u64, Awaited>,
 }
+
 /// Longer than a failover.
 const CALL_MS: u64 = 5000;
+/// For a call whose result nobody awaits. A later call or a timer makes up for a lost one.
+const NOTICE_MS: u64 = 300;
+/// With so many calls in flight a core sends no reminder, and reports a lag as unknown.
+pub const CALLS_MAX: usize = 20_000;
 
 /// What sessions and queues borrow for one step.
 pub struct QueueContext<'a> {
@@ -150,15 +157,22 @@ impl QueueContext<'_> {
         }
     }
 
-    pub fn ask_leader(&mut self, to: Address, call: &QueueCall, awaited: Awaited) {
-        let purpose = Purpose::Queue {
-            until_ns: self.now.plus_ms(CALL_MS),
-        };
-        let ticket = self
-            .policies
-            .calls
-            .begin(to, LeaderCall::Queue(call.clone()), purpose);
+    pub fn ask_leader(&mut self, to: Address, call: QueueCall, awaited: Awaited) {
+        let is_notice = matches!(awaited, Awaited::Nothing);
+        let until_ns = self
+            .now
+            .plus_ms(if is_notice { NOTICE_MS } else { CALL_MS });
+        let calls = &mut self.policies.calls;
+        let ticket = calls.begin(to, LeaderCall::Queue(call), Purpose::Queue { until_ns });
         self.post.awaited.insert(ticket, awaited);
+    }
+
+    pub fn ask_coordinator(&mut self, group: &str, call: QueueCall, awaited: Awaited) {
+        let located = self.core.locate(OFFSETS, group);
+        let to = located.map_or((TopicId::ZERO, 0), |(topic, number)| {
+            (topic.id, number as i32)
+        });
+        self.ask_leader(to, call, awaited);
     }
 
     /// Whether a party may take more of `group_memory_bytes`.

@@ -4,10 +4,7 @@ use highwater_groups::QueueCall;
 
 use crate::base::envelope::Address;
 use crate::base::slab::{Key, Slab};
-use crate::parts::queues::mail::{Awaited, LogEnds, Measured, QueueContext};
-
-/// Beyond so many calls in flight on a core, a lag is reported as unknown.
-const CALLS_MAX: usize = 20_000;
+use crate::parts::queues::mail::{Awaited, CALLS_MAX, LogEnds, Measured, QueueContext};
 
 struct Measurement {
     missing: usize,
@@ -37,7 +34,7 @@ impl Measurements {
         for partition in partitions {
             cx.ask_leader(
                 partition,
-                &QueueCall::End,
+                QueueCall::End,
                 Awaited::End(key.to_ticket(), partition),
             );
         }

@@ -11,10 +11,12 @@ use std::sync::Arc;
 
 use highwater_base::account::{Account, Charge, Resource};
 use highwater_base::mutants::mutant;
-use highwater_base::{ErrorCode, Now, TopicId};
-use highwater_groups::{DeliveryState, Holder, Lock, QueueCall, Window};
+use highwater_base::{ErrorCode, Now};
+use highwater_groups::{
+    Acknowledgement, Backoff, DeliveryState, Finding, Holder, Lock, QueueCall, Window,
+};
+use highwater_membership::version::REMOVED_JOBS;
 use highwater_meta::config::group::{self, by_duration_ms};
-use highwater_meta::internal_topics::OFFSETS;
 use highwater_store::LogId;
 
 use crate::base::envelope::Address;
@@ -23,16 +25,19 @@ use crate::base::partition_table::Owner;
 use crate::base::timestamp_lookup::{TimeSearch, Wanted};
 use crate::core::Core;
 use crate::parts::queues::chunks::Chunks;
+use crate::parts::queues::line::Line;
 use crate::parts::queues::mail::{Awaited, QueueContext, QueueMail, ToQueue, ToSession};
 use crate::parts::queues::scan::{Goal, Scan};
 
 const SAVES_IN_FLIGHT_MAX: usize = 3;
 /// How often a queue saves a changed number of locks, for operators.
 const REFRESH_MS: u64 = 1000;
-/// After so long without a save, a queue checks that it was not reset, or ends if nobody uses it.
+/// After so long without a save, a queue checks that it was not reset, or ends if it has no session.
 const IDLE_MS: u64 = 5000;
 /// How long a failed queue returns its error before the next attempt.
 const FAILED_MS: u64 = 200;
+/// A queue logs removed jobs at most this often.
+const REPORT_INTERVAL_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -50,6 +55,13 @@ enum Stage {
 pub struct Readers {
     pub chunks: Chunks,
     pub scan: Option<Box<Scan>>,
+}
+
+/// An acknowledgement that waits for a save.
+struct Unanswered {
+    save: i64,
+    holder: Holder,
+    locked_until_ns: Option<u64>,
 }
 
 pub struct Queue {
@@ -70,11 +82,11 @@ pub struct Queue {
     saved_locks: i64,
     /// Nothing is delivered until this save is committed.
     opens_with: i64,
-    /// Acknowledgements, each with the save that it waits for.
-    unanswered: VecDeque<(i64, Holder)>,
-    /// Sessions that wait for records. One is woken at a time.
-    line: VecDeque<Holder>,
-    woken: Option<Holder>,
+    unanswered: VecDeque<Unanswered>,
+    line: Line,
+    /// Removed jobs that the log has not reported yet.
+    unreported: i64,
+    reports_at_ns: u64,
     /// Nobody is woken until then, or until a read ends.
     pub stalled_until_ns: u64,
     archiving: archiving::Archiving,
@@ -121,8 +133,9 @@ impl Queue {
             saved_locks: 0,
             opens_with: 0,
             unanswered: VecDeque::new(),
-            line: VecDeque::new(),
-            woken: None,
+            line: Line::default(),
+            unreported: 0,
+            reports_at_ns: 0,
             stalled_until_ns: 0,
             archiving: Default::default(),
             refresh_ns: 0,
@@ -130,18 +143,8 @@ impl Queue {
             armed_ns: u64::MAX,
             charge: account.charge(Resource::GroupBytes, 0),
         };
-        queue.call_coordinator(cx, &call, Awaited::Load(id));
+        cx.ask_coordinator(&queue.group, call, Awaited::Load(id));
         queue
-    }
-
-    fn call_coordinator(&self, cx: &mut QueueContext<'_>, call: &QueueCall, awaited: Awaited) {
-        let to = cx
-            .core
-            .locate(OFFSETS, &self.group)
-            .map_or((TopicId::ZERO, 0), |(topic, number)| {
-                (topic.id, number as i32)
-            });
-        cx.ask_leader(to, call, awaited);
     }
 
     /// Whether the leadership in which it was loaded goes on.
@@ -155,7 +158,7 @@ impl Queue {
         2048 + 4 * self.group.len()
             + WINDOW_BYTES_MIN.max(3 * self.window.heap_bytes() / 2)
             + self.archiving.bytes
-            + size_of::<Holder>() * self.line.capacity()
+            + self.line.bytes()
     }
 
     /// Takes the settings in force, and the start of the log.
@@ -165,10 +168,31 @@ impl Queue {
         self.lock_ms = number(&group::LOCK_DURATION) as u64;
         self.window.delivery_limit = number(&group::DELIVERY_LIMIT) as i16;
         self.window.locks_max = number(&group::LOCKS_MAX).into();
+        self.window.backoff = Backoff {
+            first_ms: number(&group::BACKOFF) as u64,
+            max_ms: number(&group::BACKOFF_MAX) as u64,
+        };
         self.hides_aborted = image.group_text(&self.group, &group::ISOLATION) == "read_committed";
         if self.stage == Stage::Open {
             self.window.expire(cx.now);
-            self.window.skip(0..cx.core.log_start(self.log).0);
+            self.unreported += self.window.remove_before(cx.core.log_start(self.log).0);
+        }
+    }
+
+    /// Logs the jobs that were removed since the last report.
+    pub fn report_removed(&mut self, cx: &QueueContext<'_>) {
+        let (topic, partition) = self.partition;
+        if self.unreported > 0
+            && let Some(topic) = cx.core.image.topic(topic)
+        {
+            self.reports_at_ns = cx.now.plus_ms(REPORT_INTERVAL_MS);
+            tracing::warn!(
+                group = &*self.group,
+                topic = &*topic.name,
+                partition,
+                jobs = std::mem::take(&mut self.unreported),
+                "retention or a deletion has removed jobs that a share group had not finished"
+            );
         }
     }
 
@@ -274,24 +298,20 @@ impl Queue {
         holder: Holder,
         message: ToQueue,
     ) {
-        self.woken.take_if(|it| *it == holder);
+        self.line.heard(holder);
         let lock = Lock {
             holder,
             until_ns: cx.now.plus_ms(self.lock_ms),
         };
         match message {
             ToQueue::Pass => {}
-            ToQueue::Acknowledge(all) => match self.window.acknowledge(lock, &all) {
-                Ok(()) if !mutant("Q09") => {
-                    self.unanswered.push_back((self.covering_save(), holder))
-                }
-                result => self.tell(cx, holder, ToSession::Acknowledged(result)),
-            },
+            ToQueue::Acknowledge(all) => self.acknowledge(cx, lock, &all),
             ToQueue::Acquire {
                 demand,
                 is_new,
                 account,
             } => {
+                self.line.visits(holder);
                 // The group may have been empty, and reset. A save finds that out.
                 if is_new && self.is_open() && self.window.held() == 0 {
                     self.window.is_dirty = true;
@@ -302,18 +322,39 @@ impl Queue {
                 } else {
                     self.deliver(cx, readers, lock, demand, account)
                 };
-                if result.as_ref().is_ok_and(|it| it.records == 0) && !self.line.contains(&holder) {
-                    self.line.push_back(holder);
+                if let Ok((Finding::Nothing, _)) = result {
+                    self.line.wait(holder);
                 }
                 self.tell(cx, holder, ToSession::Acquired(result));
             }
         }
     }
 
-    pub fn leave(&mut self, holder: Holder) {
-        self.woken.take_if(|it| *it == holder);
-        self.line.retain(|it| *it != holder);
-        self.window.release(holder);
+    fn acknowledge(&mut self, cx: &mut QueueContext<'_>, lock: Lock, all: &[Acknowledgement]) {
+        let result = self.window.acknowledge(cx.now, lock, all);
+        let (holder, locked_until_ns) = (lock.holder, self.window.locked_until_ns(lock.holder));
+        if result.is_ok() && !mutant("Q09") {
+            let save = self.covering_save();
+            self.unanswered.push_back(Unanswered {
+                save,
+                holder,
+                locked_until_ns,
+            });
+        } else {
+            self.tell(
+                cx,
+                holder,
+                ToSession::Acknowledged {
+                    result,
+                    locked_until_ns,
+                },
+            );
+        }
+    }
+
+    pub fn leave(&mut self, now: Now, holder: Holder) {
+        self.line.leave(holder);
+        self.window.release(now, holder);
     }
 
     pub fn saved(&mut self, cx: &mut QueueContext<'_>, sequence: i64, error: Option<ErrorCode>) {
@@ -329,11 +370,18 @@ impl Queue {
     }
 
     fn answer(&mut self, cx: &mut QueueContext<'_>, upto: i64, result: Result<(), ErrorCode>) {
-        while let Some((_, holder)) = self
-            .unanswered
-            .pop_front_if(|(sequence, _)| *sequence <= upto)
-        {
-            self.tell(cx, holder, ToSession::Acknowledged(result));
+        while let Some(waiting) = self.unanswered.pop_front_if(|it| it.save <= upto) {
+            // The locks end with the queue.
+            let has_ended = result == Err(ErrorCode::NotLeaderOrFollower);
+            let locked_until_ns = waiting.locked_until_ns.filter(|_| !has_ended);
+            self.tell(
+                cx,
+                waiting.holder,
+                ToSession::Acknowledged {
+                    result,
+                    locked_until_ns,
+                },
+            );
         }
     }
 
@@ -344,17 +392,22 @@ impl Queue {
         self.saved_locks = self.window.held();
         self.idle_ns = cx.now.plus_ms(IDLE_MS);
         self.refresh_ns = cx.now.plus_ms(REFRESH_MS);
-        let state = DeliveryState {
+
+        let mut state = DeliveryState {
             state_epoch: self.state_epoch,
             sequence: self.sent,
             ..self.window.state()
         };
+        // A coordinator of an earlier release would reject the save.
+        if cx.core.cluster_version() < REMOVED_JOBS {
+            state.removed = 0;
+        }
         let call = QueueCall::Save {
             group: Arc::clone(&self.group),
             partition: self.partition,
             state,
         };
-        self.call_coordinator(cx, &call, Awaited::Save(self.id, self.sent));
+        cx.ask_coordinator(&self.group, call, Awaited::Save(self.id, self.sent));
     }
 
     /// Does what is due. Returns when to call again at the latest, or `None` if the queue has ended.
@@ -374,15 +427,19 @@ impl Queue {
             Stage::Open => {}
         }
         self.archive(cx, readers);
+        if now.reached(self.reports_at_ns) {
+            self.report_removed(cx);
+        }
         if now.reached(self.refresh_ns) {
             self.refresh_ns = now.plus_ms(REFRESH_MS);
             self.window.is_dirty |= self.window.held() != self.saved_locks;
         }
         let is_idle =
             now.reached(self.idle_ns) && self.saves_in_flight == 0 && !self.window.is_dirty;
+        // A slow worker is in no line, but would lose its turn to every load. Delays are not saved.
         if is_idle
-            && self.line.is_empty()
-            && self.window.held() == 0
+            && !self.line.has_sessions()
+            && self.window.deadline_ns() == u64::MAX
             && self.window.dead().next().is_none()
         {
             return None;
@@ -390,13 +447,8 @@ impl Queue {
         if is_idle || self.window.is_dirty && self.saves_in_flight < SAVES_IN_FLIGHT_MAX {
             self.save(cx);
         }
-        if self.woken.is_none()
-            && now.reached(self.stalled_until_ns)
-            && self.wanted(cx, 0).is_some()
-            && let Some(holder) = self.line.pop_front()
-        {
-            self.woken = Some(holder);
-            self.tell(cx, holder, ToSession::Wake);
+        if now.reached(self.stalled_until_ns) {
+            self.wake_session(cx);
         }
         let pauses = [self.stalled_until_ns, self.archiving.paused_until_ns]
             .into_iter()
@@ -406,10 +458,18 @@ impl Queue {
             .min()
     }
 
+    fn wake_session(&mut self, cx: &mut QueueContext<'_>) {
+        let mut line = std::mem::take(&mut self.line);
+        if let Some(holder) = line.wake(|| self.wanted(cx, 0).is_some()) {
+            self.tell(cx, holder, ToSession::Wake);
+        }
+        self.line = line;
+    }
+
     /// Lets go of every session that waits.
     pub fn dismiss(&mut self, cx: &mut QueueContext<'_>) {
         self.answer(cx, i64::MAX, Err(ErrorCode::NotLeaderOrFollower));
-        while let Some(holder) = self.line.pop_front() {
+        while let Some(holder) = self.line.pop() {
             self.tell(cx, holder, ToSession::Wake);
         }
     }

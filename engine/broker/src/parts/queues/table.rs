@@ -1,16 +1,18 @@
-//! The queues of one core. One exists from its first visit until it is idle or its leadership ends.
+//! The queues of one core. One exists from its first visit or a reminder of work, until it has no sessions
+//! and nothing to do, or its leadership ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use highwater_base::account::{Account, Need};
+use highwater_base::account::{Account, Need, Party};
 use highwater_base::{ErrorCode, Now};
-use highwater_groups::Holder;
+use highwater_groups::{Holder, Reminder};
 use highwater_store::LogId;
 
 use crate::base::envelope::Address;
 use crate::core::Core;
 use crate::parts::queues::mail::{Alarms, QueueContext, QueueMail, ToQueue, ToSession};
+use crate::parts::queues::near_removal::NearRemoval;
 use crate::parts::queues::queue::{Queue, Readers, led_log};
 
 /// Letters fail for a moment whenever their partition gets another leader.
@@ -27,6 +29,7 @@ pub struct QueueTable {
     pub touched: BTreeSet<u64>,
     /// Those whose dead letters cannot be written, and since when.
     stalled: BTreeMap<u64, Now>,
+    pub near_removal: NearRemoval,
     pub alarms: Alarms,
     pub readers: Readers,
 }
@@ -113,6 +116,7 @@ impl QueueTable {
     fn end(&mut self, cx: &mut QueueContext<'_>, id: u64) {
         let mut queue = self.all.remove(&id).expect("a queue ends once");
         queue.dismiss(cx);
+        queue.report_removed(cx);
         cx.count(&mut queue.charge, 0);
         self.alarms.set(id, &mut queue.armed_ns, u64::MAX);
         self.stalled.remove(&id);
@@ -168,7 +172,10 @@ impl QueueTable {
                 });
             }
             (Err(_), ToQueue::Pass) => return,
-            (Err(code), ToQueue::Acknowledge(_)) => ToSession::Acknowledged(Err(code)),
+            (Err(code), ToQueue::Acknowledge(_)) => ToSession::Acknowledged {
+                result: Err(code),
+                locked_until_ns: None,
+            },
             (Err(code), ToQueue::Acquire { .. }) => ToSession::Acquired(Err(code)),
         };
         cx.send(
@@ -197,7 +204,21 @@ impl QueueTable {
                 .inbox
                 .push_front(QueueMail::Leave(holder, group, next));
         }
-        self.with(cx, id, |it, _, _| it.leave(holder));
+        self.with(cx, id, |it, cx, _| it.leave(cx.now, holder));
+    }
+
+    /// Loads a queue that has work which needs no worker: dead letters to write, or removed jobs to count.
+    pub fn reminded(&mut self, cx: &mut QueueContext<'_>, reminder: Reminder) {
+        let Some(log) = led_log(cx.core, reminder.partition) else {
+            return;
+        };
+        self.near_removal.check(cx.core, cx.now, log, &reminder);
+
+        if reminder.has_dead || cx.core.log_start(log).0 > reminder.start {
+            let account = cx.core.connections.accounts.of(Party::Peers);
+            // Without memory, the next reminder tries again.
+            let _ = self.find(cx, (reminder.group, reminder.partition), Some(&account));
+        }
     }
 
     /// Does this turn's share of the scan.

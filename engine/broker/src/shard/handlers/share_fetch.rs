@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use highwater_base::partitioning::partition_of_key;
 use highwater_base::{CoreId, ErrorCode};
-use highwater_groups::{GroupKind, Rejection};
+use highwater_groups::{Demand, GroupKind, Rejection};
 use highwater_meta::config::group::RENEWS;
 use highwater_wire::share_acknowledge::ShareAcknowledgeRequest;
 use highwater_wire::share_fetch::ShareFetchRequest;
@@ -16,7 +16,7 @@ use crate::base::envelope::Address;
 use crate::base::request::Arrived;
 use crate::core::Core;
 use crate::parts::context::Context;
-use crate::parts::queues::mail::{Demand, QueueMail, ShareRequest, ShareResponse};
+use crate::parts::queues::mail::{QueueMail, ShareRequest, ShareResponse};
 use crate::parts::queues::sessions::SESSION_PARTITIONS_MAX;
 use crate::policies::quotas::fetch_bytes_max;
 use crate::shard::Owners;
@@ -209,7 +209,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             bytes: fetch_bytes_max(cx.core, &arrived.request)
                 .min(decoded.max_bytes.max(0) as usize),
             is_exact: decoded.share_acquire_mode == 1,
-            has_some: false,
+            ..Demand::default()
         };
     }
     let flaw = flaw_of(&decoded, &request);

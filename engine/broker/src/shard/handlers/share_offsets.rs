@@ -111,6 +111,7 @@ fn describe_topic<'a>(
                 in_flight: it.in_flight,
                 redeliveries: it.redeliveries,
                 archived: it.archived,
+                removed: it.removed,
                 ..row
             })
     });

@@ -5,16 +5,18 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{ErrorCode, Now};
+use highwater_base::{ErrorCode, Now, PartitionIndex};
 use highwater_groups::{DeadLetter, QueueCall};
+use highwater_meta::Topic;
 use highwater_meta::config::group::{COPIES_DEAD_LETTERS, DEAD_LETTER_TOPIC};
 use highwater_meta::image::delegations::Work;
 use highwater_security::acl::{Operation, ResourceType};
 use highwater_security::authorizer::Mode;
 
+use crate::base::envelope::Address;
 use crate::core::Core;
 use crate::core::access::delegation::has_rights;
-use crate::parts::queues::letters::Letters;
+use crate::parts::queues::letters::{Letters, Missing};
 use crate::parts::queues::mail::{Awaited, QueueContext};
 use crate::parts::queues::queue::{Queue, Readers};
 use crate::parts::queues::scan::{Goal, Scan};
@@ -35,6 +37,8 @@ pub(super) struct Archiving {
     warns_at_ns: u64,
     /// Since when every attempt to write letters has failed.
     failing_since: Option<Now>,
+    /// The writes that have failed. Each moves the letters on to another partition.
+    failures: u32,
 }
 
 impl Archiving {
@@ -46,6 +50,27 @@ impl Archiving {
         }
         is_due
     }
+}
+
+/// The first partition from a preferred one on whose leader is within reach; without any, the preferred
+/// one.
+fn destination(core: &Core, topic: &Topic, preferred: u32) -> Address {
+    let count = topic.partitions;
+    let has_leader = |number: &i32| {
+        let placed = core
+            .image
+            .cluster
+            .partition((topic.id, PartitionIndex(*number)));
+        let leader = placed.and_then(|it| it.leader);
+        core.cluster.is_none() || leader.is_some_and(|it| core.is_up(it.node.0))
+    };
+    let mut numbers = (0..count).map(|step| ((preferred % count + step) % count) as i32);
+    (
+        topic.id,
+        numbers
+            .find(has_leader)
+            .unwrap_or((preferred % count) as i32),
+    )
 }
 
 impl Queue {
@@ -79,21 +104,33 @@ impl Queue {
             return self.pause_letters(cx.now, "the topic is missing or compacted");
         };
         let mut letters = Letters {
-            to: (to.id, partition % to.partitions as i32),
+            to: destination(
+                cx.core,
+                to,
+                self.archiving.failures.wrapping_add(partition as u32),
+            ),
             group: Arc::clone(&self.group),
             topic: topic.into(),
             partition,
             now_ms: cx.now.wall_ms,
-            bytes_max: to.config.max_message_bytes,
+            message_bytes_max: to.config.max_message_bytes,
+            segment_bytes: to.config.segment_bytes as usize,
             open: self.archiving.chosen.clone(),
             written: Vec::new(),
             batch: Default::default(),
+            needs_codec: None,
+            packed: None,
         };
-        letters.write_before(if copies {
-            cx.core.log_start(self.log).0
+        if copies {
+            letters.write_before(cx.core.log_start(self.log).0, Missing::Removed);
         } else {
-            i64::MAX
-        });
+            letters.write_before(i64::MAX, Missing::NotCopied);
+        }
+        self.fill_letters(cx, readers, letters);
+    }
+
+    /// Posts the letters that are written, or else begins to read the records of the next ones.
+    fn fill_letters(&mut self, cx: &mut QueueContext<'_>, readers: &mut Readers, letters: Letters) {
         if !letters.written.is_empty() {
             return self.post_letters(cx, letters);
         }
@@ -179,17 +216,20 @@ impl Queue {
 
     pub(super) fn post_letters(&mut self, cx: &mut QueueContext<'_>, mut letters: Letters) {
         if letters.written.is_empty() {
-            letters.write(None);
+            letters.write(Err(Missing::Unreadable));
         }
         if mutant("Q11") {
             self.window.archive(0..i64::MAX);
         }
         self.archiving.is_busy = true;
-        self.archiving.bytes = letters.batch.bytes();
+
+        let batch = letters.packed.unwrap_or_else(|| letters.batch.finish());
+        self.archiving.bytes = batch.len();
+        let offsets = letters.written.iter().map(|it| it.offset).collect();
         cx.ask_leader(
             letters.to,
-            &QueueCall::Append(letters.batch.finish()),
-            Awaited::Letters(self.id, letters.written),
+            QueueCall::Append(batch),
+            Awaited::Letters(self.id, offsets),
         );
     }
 
@@ -197,6 +237,7 @@ impl Queue {
         self.archiving.is_busy = false;
         self.archiving.bytes = 0;
         if let Some(code) = error {
+            self.archiving.failures = self.archiving.failures.wrapping_add(1);
             return self.pause_letters(now, code.message());
         }
         self.archiving.failing_since = None;

@@ -8,12 +8,12 @@ use highwater_base::account::{Account, Need};
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::batches_in;
 use highwater_base::{BatchHeader, ErrorCode};
-use highwater_groups::Lock;
+use highwater_groups::{Company, Demand, Finding, Halt, Lock};
 
 use crate::core::Core;
 use crate::core::reader::Batches;
 use crate::parts::queues::chunks::check_whole;
-use crate::parts::queues::mail::{Delivery, Demand, QueueContext};
+use crate::parts::queues::mail::{Delivery, QueueContext};
 use crate::parts::queues::queue::{Queue, Readers};
 use crate::parts::queues::scan::{Goal, Scan};
 
@@ -28,8 +28,17 @@ struct Visit {
     lock: Lock,
     demand: Demand,
     delivery: Delivery,
+    /// That of the demand, with the records of this visit.
+    company: Company,
+    halt: Option<Halt>,
     /// The batches before this offset are done.
     from: i64,
+}
+
+impl Visit {
+    fn records(&self) -> i64 {
+        self.company.records - self.demand.company.records
+    }
 }
 
 impl Queue {
@@ -62,29 +71,51 @@ impl Queue {
         lock: Lock,
         demand: Demand,
         account: Account,
-    ) -> Result<Delivery, ErrorCode> {
+    ) -> Result<(Finding, Delivery), ErrorCode> {
         let mut visit = Visit {
             account,
             lock,
             demand,
             delivery: Delivery::default(),
+            company: demand.company,
+            halt: None,
             from: 0,
         };
         let walked = self.walk(cx, readers, &mut visit);
-        if visit.delivery.records == 0 {
+        if visit.records() == 0 {
             walked?;
-            if self.wanted(cx, 0).is_some() {
-                let pause_ms = if visit.account.may_borrow_records() {
-                    RETRY_MS
-                } else {
-                    UNREAD_RETRY_MS
-                };
-                self.stalled_until_ns = cx.now.plus_ms(pause_ms);
-            }
+            return Ok((self.explain_empty(cx, &visit), visit.delivery));
         }
-        cx.core
-            .count_out(self.log, visit.delivery.records, visit.delivery.bytes);
-        Ok(visit.delivery)
+
+        let bytes = visit.delivery.bytes;
+        cx.core.count_out(self.log, visit.records(), bytes);
+        let finding = Finding::Records {
+            bytes,
+            company: visit.company,
+            locked_until_ns: lock.until_ns,
+        };
+        Ok((finding, visit.delivery))
+    }
+
+    /// Why a visit has locked no record.
+    fn explain_empty(&mut self, cx: &QueueContext<'_>, visit: &Visit) -> Finding {
+        match visit.halt {
+            Some(Halt::NoRoom) => return Finding::NoRoom,
+            Some(Halt::LastAttempt) => return Finding::LastAttempt,
+            None if self.wanted(cx, 0).is_none() => return Finding::Nothing,
+            None => {}
+        }
+        if !visit.account.may_borrow_records() {
+            self.stalled_until_ns = cx.now.plus_ms(UNREAD_RETRY_MS);
+            return Finding::Nothing;
+        }
+
+        self.stalled_until_ns = cx.now.plus_ms(RETRY_MS);
+        if visit.demand.may_wait && self.line.wait_for_read(visit.lock.holder) {
+            Finding::Reading
+        } else {
+            Finding::Nothing
+        }
     }
 
     fn walk(
@@ -151,15 +182,9 @@ impl Queue {
                 self.window.skip(span);
                 continue;
             }
-            let Visit {
-                lock,
-                demand,
-                delivery,
-                ..
-            } = visit;
-            if (demand.has_some || delivery.records > 0)
-                && delivery.bytes + place.len() > demand.bytes
+            if visit.company.records > 0 && visit.delivery.bytes + place.len() > visit.demand.bytes
             {
+                visit.halt = Some(Halt::NoRoom);
                 return Ok(false);
             }
             if wanted == self.window.end() {
@@ -176,25 +201,32 @@ impl Queue {
                 }
                 self.window.admit(span.clone());
             }
-            let before = self.window.held();
-            let max = if demand.is_exact {
-                (demand.records - delivery.records).min(self.window.locks_max - before)
-            } else {
-                i64::MAX
-            };
-            let has_room = self
-                .window
-                .acquire(span.clone(), *lock, max, &mut delivery.acquired);
-            if self.window.held() > before {
-                delivery.records += self.window.held() - before;
-                delivery.bytes += place.len();
+            if self.lock_batch(visit, span.clone()) {
+                visit.delivery.bytes += place.len();
                 push_range(taken, place);
             }
-            if !has_room || delivery.records >= demand.records || self.window.end() < span.end {
+            let is_full = visit.records() >= visit.demand.records || visit.company.is_complete();
+            if is_full || visit.halt.is_some() || self.window.end() < span.end {
                 return Ok(false);
             }
         }
         Ok(true)
+    }
+
+    /// Locks the available records of a batch that fit the response, and returns whether there were any.
+    fn lock_batch(&mut self, visit: &mut Visit, offsets: Range<i64>) -> bool {
+        let before = self.window.held();
+        let max = if visit.demand.is_exact {
+            (visit.demand.records - visit.records()).min(self.window.locks_max - before)
+        } else {
+            i64::MAX
+        };
+        let acquired = &mut visit.delivery.acquired;
+        visit.halt = self
+            .window
+            .acquire(offsets, visit.lock, max, &mut visit.company, acquired)
+            .err();
+        self.window.held() > before
     }
 }
 

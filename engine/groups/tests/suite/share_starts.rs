@@ -1,0 +1,199 @@
+//! Where a share group starts, what its coordinator counts, and what it does without workers.
+
+use std::collections::BTreeMap;
+
+use highwater_base::{ErrorCode, TopicId};
+use highwater_groups::{
+    ConsumerHeartbeat, DeliveryState, Extension, GroupAnswer, GroupRequest, Partitions,
+    PermitRequest, ShareCommand,
+};
+
+use crate::harness::{GROUP, World, config};
+use crate::share::ask;
+
+const TOPIC: TopicId = TopicId([1; 16]);
+const UNDECIDED: i64 = -1;
+
+fn set_partitions(world: &mut World, count: u32) {
+    world
+        .coordinator
+        .set_topic(&"jobs".into(), Some((TOPIC, count)));
+}
+
+/// Returns the assignment, if the response has one.
+fn heartbeat(world: &mut World, member: &str, epoch: i32) -> Option<Partitions> {
+    let request = ConsumerHeartbeat {
+        extension: Extension::Share { members_max: 100 },
+        group: GROUP.into(),
+        member: member.into(),
+        epoch,
+        topics: Some(vec!["jobs".into()]),
+        rebalance_timeout_ms: Some(0),
+        owned: Some(Partitions::new()),
+        session_timeout_ms: 45_000,
+        ..Default::default()
+    };
+    match world.answer_to(GroupRequest::ConsumerHeartbeat(Box::new(request))) {
+        GroupAnswer::ConsumerHeartbeat(Ok(answer)) => answer.assignment,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn subscribed(partitions: u32) -> World {
+    let mut world = World::new(config());
+    if partitions > 0 {
+        set_partitions(&mut world, partitions);
+    }
+    heartbeat(&mut world, "worker", 0);
+    world
+}
+
+fn load(world: &mut World, number: i32, leader_epoch: i32) -> Result<DeliveryState, ErrorCode> {
+    let partition = (TOPIC, number);
+    let command = ShareCommand::Load {
+        partition,
+        leader_epoch,
+        lease: 1,
+    };
+    ask(world, command).map(|states| states[&partition].clone())
+}
+
+fn starts<const N: usize>(world: &mut World, numbers: [i32; N]) -> [i64; N] {
+    numbers.map(|number| load(world, number, 1).expect("it loads").start)
+}
+
+fn described(world: &mut World) -> BTreeMap<i32, DeliveryState> {
+    let states = ask(world, ShareCommand::Describe).expect("the group exists");
+    states
+        .into_iter()
+        .map(|((_, number), state)| (number, state))
+        .collect()
+}
+
+#[test]
+fn only_partitions_that_come_after_the_subscription_start_at_their_first_record() {
+    let mut world = subscribed(9);
+    world.restart();
+    set_partitions(&mut world, 12);
+    assert_eq!(
+        Vec::from_iter(described(&mut world).into_keys()),
+        [9, 10, 11]
+    );
+    assert_eq!(
+        starts(&mut world, [11, 0, 9, 8, 3, 10]),
+        [0, UNDECIDED, 0, UNDECIDED, UNDECIDED, 0]
+    );
+}
+
+#[test]
+fn a_topic_that_appears_under_a_subscription_starts_at_its_first_record() {
+    let mut world = subscribed(0);
+    set_partitions(&mut world, 3);
+    assert_eq!(described(&mut world).len(), 3);
+
+    heartbeat(&mut world, "worker", -1);
+    heartbeat(&mut world, "next", 0);
+    assert_eq!(starts(&mut world, [2, 0, 1]), [0; 3]);
+}
+
+#[test]
+fn many_later_partitions_get_their_states_in_several_steps() {
+    let mut world = subscribed(1);
+    set_partitions(&mut world, 300);
+    assert_eq!(
+        load(&mut world, 299, 1),
+        Err(ErrorCode::CoordinatorLoadInProgress)
+    );
+    assert_eq!(starts(&mut world, [299, 280, 100]), [0; 3]);
+}
+
+#[test]
+fn a_reset_does_not_change_where_other_partitions_start() {
+    let mut world = World::new(config());
+    set_partitions(&mut world, 3);
+    ask(&mut world, ShareCommand::Reset([((TOPIC, 0), 7)].into())).unwrap();
+    set_partitions(&mut world, 5);
+    ask(&mut world, ShareCommand::Reset([((TOPIC, 4), 8)].into())).unwrap();
+
+    heartbeat(&mut world, "worker", 0);
+    assert_eq!(
+        starts(&mut world, [0, 1, 2, 3, 4]),
+        [7, UNDECIDED, UNDECIDED, 0, 8]
+    );
+}
+
+#[test]
+fn removed_jobs_are_counted_once_across_saves_and_leaders() {
+    let mut world = subscribed(1);
+    for (leader_epoch, counts) in [(1, [2, 2, 5]), (2, [0, 1, 1])] {
+        let loaded = load(&mut world, 0, leader_epoch).unwrap();
+        for (removed, sequence) in counts.into_iter().zip(loaded.sequence + 1..) {
+            let state = DeliveryState {
+                start: 9,
+                end: 9,
+                removed,
+                sequence,
+                ..loaded.clone()
+            };
+            ask(&mut world, ShareCommand::Save((TOPIC, 0), state)).unwrap();
+        }
+        world.restart();
+    }
+    assert_eq!(described(&mut world)[&0].removed, 6);
+}
+
+#[test]
+fn leaders_are_reminded_of_a_group_without_workers() {
+    let mut world = subscribed(1);
+    let one_rejected_record = vec![0, 2, 2, 2];
+    let state = DeliveryState {
+        start: 0,
+        end: 1,
+        sequence: 1,
+        runs: one_rejected_record,
+        ..load(&mut world, 0, 1).unwrap()
+    };
+    ask(&mut world, ShareCommand::Save((TOPIC, 0), state)).unwrap();
+    heartbeat(&mut world, "worker", -1);
+    world.restart();
+    set_partitions(&mut world, 2);
+
+    (0..12).for_each(|_| world.pass_ms(1000));
+    let reminded = BTreeMap::from_iter(
+        world
+            .reminders
+            .iter()
+            .map(|it| (it.partition.1, it.has_dead)),
+    );
+    assert_eq!(reminded, [(0, true), (1, false)].into());
+}
+
+#[test]
+fn one_session_of_a_worker_has_its_permit() {
+    let mut world = subscribed(1);
+    let mut is_granted = |session, duration_ms| {
+        let request = PermitRequest {
+            member: "worker".into(),
+            session,
+            duration_ms,
+        };
+        let is_granted = ask(&mut world, ShareCommand::Permit(request)).is_ok();
+        world.pass_ms(400);
+        is_granted
+    };
+    assert!(is_granted(1, 1000) && !is_granted(2, 1000) && !is_granted(2, 0));
+    assert!(is_granted(2, 1000), "it has expired");
+    assert!(is_granted(2, 0) && is_granted(1, 1000), "it was returned");
+}
+
+#[test]
+fn every_worker_of_a_small_group_gets_every_partition() {
+    let mut world = subscribed(4);
+    for member in ["b", "c", "d", "worker"] {
+        assert_eq!(
+            heartbeat(&mut world, member, 0).unwrap().len(),
+            4,
+            "{member}"
+        );
+    }
+}
