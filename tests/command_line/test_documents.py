@@ -61,6 +61,9 @@ quota list
 user delete u --yes
 group config g share.delivery.count.limit=3
 group config g
+group reset-offsets q --share --topic a --to-earliest --execute
+group config q errors.deadletterqueue.topic.name=read
+group redrive q
 group delete-offsets g --topic a:0 --yes
 group delete g --yes
 cluster describe

@@ -6,6 +6,7 @@ mod lag;
 mod list;
 pub(crate) mod offsets_file;
 mod queue;
+mod redrive;
 mod reset;
 mod settings;
 
@@ -65,6 +66,16 @@ Each line of a file is TOPIC,PARTITION,OFFSET, or GROUP,TOPIC,PARTITION,OFFSET a
 of several groups; then only the lines of the named group apply. Offsets that are out of range are
 clamped to the start or end of the log, each with a warning.")]
     ResetOffsets(reset::ResetArguments),
+    /// Send the jobs in a share group's dead letters back to their topics. A dry run unless --execute is
+    /// given.
+    #[command(after_help = "Examples:
+  highwater group redrive workers                    count the jobs that would be sent
+  highwater group redrive workers -n 10 --execute    try ten
+  highwater group redrive workers --execute
+
+Every group that reads those topics sees the jobs again. The letters stay in their topic. The
+group GROUP.redrive records how far they were sent, so the next run continues there.")]
+    Redrive(redrive::RedriveArguments),
     /// After data loss in `__consumer_offsets`, resume groups from their last surviving commits.
     /// Consumers may reread records. A dry run unless --execute is given.
     #[command(after_help = "Examples:
@@ -173,6 +184,7 @@ pub(crate) async fn run(command: GroupCommand) -> Result<(), CommandError> {
         GroupCommand::List(arguments) => list::run(&arguments).await,
         GroupCommand::Describe(arguments) => describe::run(&arguments).await,
         GroupCommand::ResetOffsets(arguments) => reset::run(arguments).await,
+        GroupCommand::Redrive(arguments) => redrive::run(arguments).await,
         GroupCommand::AcceptLoss(arguments) => accept_loss::run(arguments).await,
         GroupCommand::Delete {
             groups,

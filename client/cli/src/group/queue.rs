@@ -14,7 +14,7 @@ use crate::CommandError;
 use crate::output::{Lean, Table, age, or_dash};
 
 pub(super) const PROTOCOL_TYPE: &str = "share";
-pub(super) const COLUMNS: [(&str, Lean); 10] = [
+pub(super) const COLUMNS: [(&str, Lean); 11] = [
     ("GROUP", Lean::Left),
     ("TOPIC", Lean::Left),
     ("PARTITION", Lean::Right),
@@ -25,6 +25,7 @@ pub(super) const COLUMNS: [(&str, Lean); 10] = [
     ("ARCHIVED", Lean::Right),
     ("OLDEST", Lean::Right),
     ("WORKERS", Lean::Right),
+    ("REMOVED", Lean::Right),
 ];
 
 /// After an error it is false, and the command's own request reports the cause.
@@ -88,6 +89,7 @@ pub(super) async fn describe(
             "lag_ms": lag.ms, "next_timestamp": lag.next_timestamp,
             "consumer_id": null, "host": null, "client_id": null, "workers": workers,
             "in_flight": it.in_flight, "redeliveries": it.redeliveries, "archived": it.archived,
+            "removed": it.removed,
         }));
         let mut cells = vec![name.to_owned(), at.topic, at.partition.to_string()];
         cells.extend(
@@ -100,7 +102,11 @@ pub(super) async fn describe(
             ]
             .map(or_dash),
         );
-        cells.extend([or_dash(lag.ms.map(age)), workers.to_string()]);
+        cells.extend([
+            or_dash(lag.ms.map(age)),
+            workers.to_string(),
+            or_dash(it.removed),
+        ]);
         table.row(cells);
     }
     Ok(())

@@ -135,7 +135,7 @@ pub(crate) async fn run(arguments: ResetArguments) -> Result<(), CommandError> {
 }
 
 /// What is committed for certain: what may be older than that is what a reset is for.
-async fn committed(client: &Client, group: &str) -> Result<Offsets, CommandError> {
+pub(super) async fn committed(client: &Client, group: &str) -> Result<Offsets, CommandError> {
     let call = FetchStanding {
         group: group.to_string(),
     };
@@ -234,7 +234,11 @@ async fn wanted(
     Ok(wanted)
 }
 
-async fn commit(client: &Client, group: &str, offsets: &Offsets) -> Result<(), CommandError> {
+pub(super) async fn commit(
+    client: &Client,
+    group: &str,
+    offsets: &Offsets,
+) -> Result<(), CommandError> {
     let offsets = offsets.iter();
     let call = OffsetCommit {
         group: group.to_string(),

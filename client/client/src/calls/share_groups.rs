@@ -112,7 +112,7 @@ impl Call for DescribeShareGroup {
     }
 }
 
-/// How far a share group is in one partition. Only Highwater reports the last three.
+/// How far a share group is in one partition. Only Highwater reports the last four.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueStanding {
@@ -123,6 +123,8 @@ pub struct QueueStanding {
     pub in_flight: Option<i64>,
     pub redeliveries: Option<i64>,
     pub archived: Option<i64>,
+    /// By retention or a deletion, before the group had finished them.
+    pub removed: Option<i64>,
 }
 
 /// DescribeShareGroupOffsets, for all partitions in which the group has started.
@@ -158,9 +160,14 @@ impl Call for FetchShareOffsets {
         for topic in group.topics {
             for row in topic.partitions {
                 check_group(&self.group, row.error_code, row.error_message)?;
-                let [backlog, in_flight, redeliveries, archived] =
-                    [row.lag, row.in_flight, row.redeliveries, row.archived]
-                        .map(|it| (it >= 0).then_some(it));
+                let [backlog, in_flight, redeliveries, archived, removed] = [
+                    row.lag,
+                    row.in_flight,
+                    row.redeliveries,
+                    row.archived,
+                    row.removed,
+                ]
+                .map(|it| (it >= 0).then_some(it));
                 if let start @ 0.. = row.start_offset {
                     all.insert(
                         TopicPartition::new(topic.topic_name, row.partition_index),
@@ -170,6 +177,7 @@ impl Call for FetchShareOffsets {
                             in_flight,
                             redeliveries,
                             archived,
+                            removed,
                         },
                     );
                 }
