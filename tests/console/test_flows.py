@@ -165,6 +165,20 @@ def groups(it: Console, cluster: Cluster) -> None:
     assert abs(it.page.evaluate("Date.now()") - age_ms - FIRST_MS - 300 * 60_000) < 30_000
 
 
+def queue(it: Console, cluster: Cluster) -> None:
+    command(cluster, "topic", "create", "work", "failed", "-p", 1)
+    command(cluster, "group", "reset-offsets", "workers", "--share", "--topic=work",
+            "--to-earliest", "--execute")
+    command(cluster, "group", "config", "workers", "errors.deadletterqueue.topic.name=failed")
+    command(cluster, "produce", "failed", "-m", "a failed job", "-H", "__dlq.errors.group=workers")
+    it.open("groups/group", group="workers")
+    it.row("Settings", "share.delivery.count.limit", "5")
+    it.shows("a failed job")
+    it.audit("queue")
+    command(cluster, "group", "delete", "workers")
+    command(cluster, "topic", "delete", "work", "failed", "--yes")
+
+
 def mirrors(it: Console, cluster: Cluster) -> None:
     with Dev(cluster.binary) as source:
         commands.output(cluster.binary, "topic", "create", "far", address=source.address)
@@ -253,8 +267,8 @@ def nodes(it: Console, cluster: Cluster) -> None:
 def test_every_flow_works_while_a_node_fails(args: Namespace, path: Path) -> None:
     with (Cluster(args.binary, path, 2, SETS, racks=("east", "west", "north")) as cluster,
           browse(cluster[1].operations) as console):
-        for flow in (topics, records, unusual_records, groups, transactions, mirrors, failure,
-                     nodes):
+        for flow in (topics, records, unusual_records, groups, transactions, queue, mirrors,
+                     failure, nodes):
             print(f"    {flow.__name__}", flush=True)
             flow(console, cluster)
         cluster.kill()

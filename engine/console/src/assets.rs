@@ -11,6 +11,7 @@ const FILES: &[(&str, &str)] = embedded! {
     "index.html" "style.css" "icon.svg" "main.js" "api.js" "dom.js" "format.js" "forms.js" "view.js"
     "chart.js" "scan.js" "pages/overview.js" "pages/topics.js" "pages/records.js" "pages/groups.js"
     "pages/transactions.js" "pages/cluster.js" "pages/access.js" "pages/settings.js" "pages/mirrors.js"
+    "pages/queue.js"
     "pages/record.js" "pages/record-changes.js" "content.js" "table.js" "units.js" "pages/login.js"
     "deletions.js" "vendor/uPlot.iife.min.js" "vendor/uPlot.min.css" "vendor/LICENSE"
 };

@@ -137,6 +137,7 @@ type GroupSummary = Lag & {
 };
 type Group = GroupSummary & {
   coordinator: number;
+  settings?: Record<string, string | null> | null;
   members: { member: string; client_id: string; host: string; assigned: Pair[] }[] | null;
   offsets: (Lag & {
     topic: string;

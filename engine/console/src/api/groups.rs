@@ -321,11 +321,27 @@ async fn find(caller: &Caller, it: &Arguments) -> Outcome<(i32, Summary)> {
         })
 }
 
+/// The settings that apply to a share group.
+async fn queue_settings(caller: &Caller, group: &str) -> Outcome<BTreeMap<String, Option<String>>> {
+    let call = calls::DescribeGroupConfigs {
+        group: group.to_owned(),
+    };
+    let entries = caller.call(&call).await?.into_iter();
+    let own = entries.filter(|it| it.name.starts_with("share.") || it.name.starts_with("errors."));
+    Ok(own.map(|it| (it.name, it.value)).collect())
+}
+
 pub(super) async fn describe(caller: &Caller, it: &Arguments) -> Outcome {
     let (coordinator, group) = find(caller, it).await?;
     let lags = lags(caller, group.offsets.clone()).await?;
     let mut described = summary(&group, &lags);
     described["coordinator"] = coordinator.into();
+    if group.protocol_type == "share" {
+        described["settings"] = match queue_settings(caller, &group.group).await {
+            Err(Failure(StatusCode::FORBIDDEN, _)) => Value::Null,
+            settings => json!(settings?),
+        };
+    }
     let wanted = GetMembers {
         group: group.group.clone(),
         protocol_type: group.protocol_type.clone(),

@@ -7,6 +7,7 @@ import { count, duration, partitions, UNKNOWN } from "../format.js";
 import { dialog, input, select } from "../forms.js";
 import { figure, table } from "../table.js";
 import { SLOW_REFRESH_MS } from "../view.js";
+import { queueSections } from "./queue.js";
 
 /** @import { View } from "../view.js" */
 
@@ -167,6 +168,7 @@ const queueTable = (view, rows) =>
     figure("In flight", (it) => it.queue?.in_flight),
     figure("Redeliveries", (it) => it.queue?.redeliveries),
     figure("Archived", (it) => it.queue?.archived),
+    figure("Removed", (it) => it.queue?.removed),
     figure("Age of the oldest", (it) => it.lag_ms, duration),
   ]);
 
@@ -249,6 +251,8 @@ function details(view, group) {
 /** @param {View} view */
 export function groupPage(view) {
   const below = h("div");
+  const ofQueue = h("div");
+  let shownSettings = "";
   const inTime = chart(
     view,
     "Age of the oldest unread record, since this page was opened",
@@ -270,6 +274,9 @@ export function groupPage(view) {
     inTime.show(times, [drawn.map((it) => it.lag_ms)]);
     inRecords.show(times, [drawn.map((it) => it.lag)]);
     update(below, details(view, group));
+    const settings = JSON.stringify([group.settings]);
+    if (settings !== shownSettings) update(ofQueue, queueSections(view, group));
+    shownSettings = settings;
     return [
       h(
         "div",
@@ -297,5 +304,6 @@ export function groupPage(view) {
     h("h2", {}, "Lag"),
     h("div", { class: "grid" }, inTime.element, inRecords.element),
     below,
+    ofQueue,
   ];
 }
