@@ -38,6 +38,8 @@ pub enum Profile {
     Archive,
     /// Nodes in three racks. Racks fail, nodes die and return, and the controller heals.
     Racks,
+    /// A queue with slow and frozen workers, large and poison jobs, added partitions and deletions.
+    Queues,
 }
 
 /// Faults, situations and clients that a run can do without.

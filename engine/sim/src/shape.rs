@@ -103,6 +103,19 @@ pub struct Transactional {
     pub disturbs_calls: bool,
     /// The processors' output is.
     pub is_compacted: bool,
+    /// The clients of `programs::jobs` run in place of those of transactions.
+    pub has_jobs: bool,
+}
+
+impl Transactional {
+    fn draw(has_jobs: bool, prng: &mut Prng) -> Transactional {
+        Transactional {
+            cycle: pick(prng, &[2, 10, 1000]),
+            disturbs_calls: prng.chance(1, 2),
+            is_compacted: prng.chance(1, 2) && !has_jobs,
+            has_jobs,
+        }
+    }
 }
 
 /// How all topics are tiered.
@@ -316,12 +329,8 @@ impl Shape {
                 &[Profile::Mixed, Profile::Transactions, Profile::Compaction],
             );
         }
-        if profile == Profile::Transactions {
-            shape.transactions = Some(Transactional {
-                cycle: pick(prng, &[2, 10, 1000]),
-                disturbs_calls: prng.chance(1, 2),
-                is_compacted: prng.chance(1, 2),
-            });
+        if let Profile::Transactions | Profile::Queues = profile {
+            shape.transactions = Some(Transactional::draw(profile == Profile::Queues, prng));
             shape.partitions = shape.partitions.min(2);
             // Committers make `__consumer_offsets` long enough to be rewritten.
             shape
@@ -376,6 +385,7 @@ impl Shape {
                 cycle: 1000,
                 disturbs_calls: false,
                 is_compacted: false,
+                has_jobs: false,
             }),
             tiered: Some(Tiered {
                 local_bytes: pick(prng, &[0, 0, -2]),
@@ -537,7 +547,7 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
                 LostMajority,
             ],
         ),
-        Profile::Transactions | Profile::Compaction | Profile::Tiering => (
+        Profile::Transactions | Profile::Queues | Profile::Compaction | Profile::Tiering => (
             30,
             &[
                 PausedFollowers,

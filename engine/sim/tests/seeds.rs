@@ -129,6 +129,15 @@ fn guarantees_hold_with_transactions() {
 }
 
 #[test]
+fn guarantees_hold_with_queues() {
+    let plan = |seed| Plan {
+        profile: Profile::Queues,
+        ..Plan::of(seed)
+    };
+    assert!(counts_of(&Vec::from_iter((1..9).map(plan))).acknowledged_by_workers > 0);
+}
+
+#[test]
 fn guarantees_hold_with_tiering() {
     let plan = |seed| Plan {
         profile: Profile::Tiering,

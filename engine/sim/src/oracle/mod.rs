@@ -5,6 +5,7 @@ pub mod bucket;
 pub mod cut;
 pub mod endurance;
 pub mod groups;
+pub mod jobs;
 pub mod offsets;
 pub mod queues;
 pub mod records;
@@ -26,6 +27,7 @@ pub struct Oracle {
     pub groups: Groups,
     pub topics: Topics,
     pub queues: queues::Queues,
+    pub jobs: jobs::Jobs,
     pub promises: endurance::Promises,
     pub transactions: transactions::Transactions,
     producer_ids: BTreeSet<i64>,

@@ -5,6 +5,7 @@ pub mod compactor;
 pub mod cuts;
 pub mod deleter;
 pub mod endurance;
+pub mod jobs;
 pub mod mirroring;
 pub mod mover;
 pub mod replacer;

@@ -47,20 +47,24 @@ fn topic(scene: &Shared) -> &'static str {
     }
 }
 
-async fn connect(scene: &Shared, first: usize) -> Client<Lan> {
-    let client = connect_with_topics(scene, first).await;
-    let changes = SETTINGS.map(|(name, value)| AlterConfig {
-        name: name.into(),
-        operation: ConfigOperation::Set(value.into()),
+pub(super) async fn configure(client: &Client<Lan>, group: &str, settings: &[(&str, &str)]) {
+    let changes = settings.iter().map(|(name, value)| AlterConfig {
+        name: name.to_string(),
+        operation: ConfigOperation::Set(value.to_string()),
     });
     let call = AlterGroupConfigs {
-        group: GROUP.into(),
-        changes: changes.into(),
+        group: group.into(),
+        changes: changes.collect(),
     };
     patiently("configuring a group", async || {
         client.call(Target::Controller, &call).await
     })
     .await;
+}
+
+async fn connect(scene: &Shared, first: usize) -> Client<Lan> {
+    let client = connect_with_topics(scene, first).await;
+    configure(&client, GROUP, &SETTINGS).await;
     client
 }
 

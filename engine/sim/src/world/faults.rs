@@ -58,6 +58,7 @@ impl World {
             Profile::Mixed
             | Profile::Reconfiguration
             | Profile::Transactions
+            | Profile::Queues
             | Profile::Mirrors
             | Profile::Archive
             | Profile::Racks

@@ -33,6 +33,7 @@ pub(super) fn run(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
         transactions: Some(Transactional {
             cycle: 1000,
             disturbs_calls: false,
+            has_jobs: false,
             is_compacted: prng.chance(1, 2),
         }),
         ..shape

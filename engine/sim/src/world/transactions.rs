@@ -14,16 +14,22 @@ use highwater_store::{LogId, Store};
 use super::{MS, World};
 use crate::node::machine_of;
 use crate::programs::transactional::{Habit, audit, pay, process, watch};
-use crate::programs::{cuts, workers};
+use crate::programs::{cuts, jobs, workers};
 
 /// By arrival, with sender and receiver.
 pub(super) type CallsInFlight = BTreeMap<u64, Vec<(NodeId, NodeId, Vec<u8>)>>;
 
 impl World {
     pub(super) fn invite_transactional(&mut self, prng: &mut Prng) {
-        if self.shape.transactions.is_none() {
+        let Some(shape) = self.shape.transactions else {
             return;
+        };
+        if shape.has_jobs {
+            let mut own = || Prng::new(prng.next_u64());
+            (0..2).for_each(|_| self.add_program("worker", |it| jobs::work(it, own())));
+            return self.add_program("producer of jobs", |it| jobs::produce(it, own()));
         }
+
         let rack = self
             .shape
             .rack_of(prng.below(self.shape.nodes as u64) as usize);
@@ -142,8 +148,13 @@ impl World {
                     .for_each(|it| compare_with_replay(shard.store(), it.1, &disk));
             }
         }
-        self.add_program("transaction auditor", audit);
-        self.add_program("last worker", workers::drain);
+        if self.shape.transactions.is_some_and(|it| it.has_jobs) {
+            let prng = Prng::new(self.plan.seed);
+            self.add_program("auditor of jobs", |it| jobs::audit(it, prng));
+        } else {
+            self.add_program("transaction auditor", audit);
+            self.add_program("last worker", workers::drain);
+        }
         self.settle("all transactions are audited", |it| {
             it.scene.borrow().unfinished.is_empty()
         });
