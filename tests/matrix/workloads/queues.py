@@ -1,12 +1,19 @@
 """librdkafka, Java and franz-go work off a queue.
 
-A job is "NUMBER ACKNOWLEDGEMENT", and every fourth transaction of jobs is aborted. All workers
-append to one history: "CLIENT got JOB", and "CLIENT ok JOB" once the broker has confirmed the
-acknowledgement. A client may hand out a job from its buffer after it has lost the lock, so a job
-counts as returned if a second acceptance is confirmed, or if the worker that accepted it gets it.
+A job is "NUMBER ACKNOWLEDGEMENT MANNER", and every fourth transaction of jobs is aborted. A "slow"
+job takes a second, and a "poison" job ends its worker's process. Now and then a worker is frozen
+for longer than its locks and its session last.
+
+All workers append to one history: "CLIENT got JOB", and "CLIENT ok JOB" once the broker has
+confirmed the acknowledgement. A client may hand out a job from its buffer after it has lost the
+lock, so a job counts as returned if a second acceptance is confirmed, or if the worker that
+accepted it gets it.
 """
 
+import itertools
 import json
+import signal
+import time
 from collections import Counter
 
 from histories.files import Tail
@@ -17,6 +24,8 @@ from matrix.stage import Shape
 from matrix.workload import LIMIT_S, Progress, Topic, Workload
 
 PARTITIONS = 2
+SLOW_EVERY, POISON_EVERY_S = 1001, 60
+FROZEN_S, AWAKE_S = 3.5, 12
 SETTINGS = (
     "share.auto.offset.reset=earliest", "share.isolation.level=read_committed",
     "share.session.timeout.ms=2000", "share.heartbeat.interval.ms=200",
@@ -39,16 +48,31 @@ class Queues(Workload):
         self.counts: Progress = {("done", it): 0 for it in (*self.clients, *range(PARTITIONS))}
 
         self.jobs: dict[int, str] = {}
+        self.poison_at = 0.0
         self.writer = Transactor(self, 20, self.new_job)
-        self.spawn(self.writer.run)
+        self.spawn(self.writer.run, self.freeze_workers)
 
     def new_job(self, number: int) -> tuple[str, str, str, int]:
         (kind,) = self.random.choices(("ACCEPT", "REJECT", "RELEASE"), (97, 2, 1))
-        job = self.jobs[number] = f"{number} {kind}"
+        manner = "fast" if number % SLOW_EVERY else "slow"
+        # The 31st job of every 80 is in a transaction that is not aborted on purpose.
+        if number % 80 == 30 and time.monotonic() > self.poison_at:
+            self.poison_at = time.monotonic() + POISON_EVERY_S
+            kind, manner = "RELEASE", "poison"
+        job = self.jobs[number] = f"{number} {kind} {manner}"
         return "jobs", job, job, number % PARTITIONS
 
+    def freeze_workers(self) -> None:
+        for program in itertools.cycle(self.programs):
+            if self.stopping.wait(AWAKE_S):
+                return
+            process = program.process
+            process.send_signal(signal.SIGSTOP)
+            self.stopping.wait(FROZEN_S)
+            process.send_signal(signal.SIGCONT)
+
     def progress(self) -> Progress:
-        for name, event, number, _ in map(str.split, self.news.lines()):
+        for name, event, number, *_ in map(str.split, self.news.lines()):
             if event == "ok":
                 self.counts["done", name] += 1
                 self.counts["done", int(number) % PARTITIONS] += 1
@@ -80,7 +104,7 @@ class Queues(Workload):
             assert job in committed, f"an aborted job was delivered: {line}"
             has_returned = job in accepted and (event == "ok" or accepted[job] == name)
             assert not has_returned, f"{accepted[job]} had accepted it: {line}"
-            if job.endswith("ACCEPT"):
+            if "ACCEPT" in job:
                 got.add(job)
                 if event == "ok":
                     accepted[job] = name
@@ -89,4 +113,5 @@ class Queues(Workload):
         assert dead.isdisjoint(accepted), f"accepted and dead: {dead & set(accepted)}"
         counts = dict(Counter(accepted.values()))
         assert set(counts) == set(self.clients), counts
-        return f"{len(committed)} jobs, {len(dead)} dead letters, confirmed: {counts}"
+        crashes = sum(it.exits for it in self.programs)
+        return f"{len(committed)} jobs, {len(dead)} dead, {crashes} crashes, confirmed: {counts}"

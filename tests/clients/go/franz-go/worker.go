@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -34,7 +36,14 @@ func worker(bootstrap []string) error {
 		confirmed.Clear()
 		for _, it := range records {
 			fmt.Printf("franz-go got %s\n", it.Value)
-			it.Ack(statuses[strings.Fields(string(it.Value))[1]])
+			words := strings.Fields(string(it.Value))
+			switch words[2] {
+			case "poison":
+				os.Exit(1)
+			case "slow":
+				time.Sleep(time.Second)
+			}
+			it.Ack(statuses[words[1]])
 		}
 		if err := client.FlushAcks(context.Background()); err != nil {
 			return err

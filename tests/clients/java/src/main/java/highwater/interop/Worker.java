@@ -11,7 +11,7 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 final class Worker {
     private Worker() {}
 
-    public static void main(String[] arguments) {
+    public static void main(String[] arguments) throws InterruptedException {
         Map<String, Object> config = Map.of("bootstrap.servers", arguments[0], "group.id", "workers",
             "share.acknowledgement.mode", "explicit");
         var consumer = new KafkaShareConsumer<>(config, new StringDeserializer(), new StringDeserializer());
@@ -20,7 +20,14 @@ final class Worker {
             var records = consumer.poll(Duration.ofMillis(100));
             for (var it : records) {
                 System.out.print("java got " + it.value() + "\n");
-                consumer.acknowledge(it, AcknowledgeType.valueOf(it.value().split(" ")[1]));
+                String[] words = it.value().split(" ");
+                if (words[2].equals("poison")) {
+                    Runtime.getRuntime().halt(1);
+                }
+                if (words[2].equals("slow")) {
+                    Thread.sleep(1000);
+                }
+                consumer.acknowledge(it, AcknowledgeType.valueOf(words[1]));
             }
             consumer.commitSync(Duration.ofSeconds(10)).forEach((partition, error) -> {
                 if (error.isEmpty()) {
