@@ -15,7 +15,7 @@ KEYS = ByDesign(
 )
 OWN_FILE = ByDesign("Highwater has a configuration file of its own, with its own keys", r"^ [a-z]")
 UNKNOWN_KEY = ByDesign("a key that nothing reads is refused, as a topic's is", "")
-NO_LOGGERS = ByDesign("there are no loggers to set one by one", "")
+NO_LOGGERS = ByDesign("the loggers are the parts of Highwater, not Kafka's classes", "")
 
 TOPIC = "--entity-type topics --entity-name cfg-one"
 TOPICS = (
@@ -114,11 +114,7 @@ BROKERS = (
         f"--alter {BROKER} --add-config no.such.key=1",
         by_design=UNKNOWN_KEY,
     ),
-    configs(
-        "broker, unknown key, delete",
-        f"--alter {BROKER} --delete-config no.such.key",
-        by_design=UNKNOWN_KEY,
-    ),
+    configs("broker, unknown key, delete", f"--alter {BROKER} --delete-config no.such.key"),
     configs("broker, unknown broker", "--describe --broker 7"),
     configs("broker, bad broker", "--describe --broker seven", code=1),
 )
@@ -135,6 +131,7 @@ OTHERS = (
         "--alter --broker-logger 1 --add-config kafka.server.KafkaApis=DEBUG",
         by_design=NO_LOGGERS,
     ),
+    configs("broker logger, root", "--alter --broker-logger 1 --add-config root=WARN"),
     configs("users, describe", "--describe --entity-type users"),
     configs("clients, describe", "--describe --entity-type clients"),
     configs(

@@ -16,12 +16,14 @@ class Worker:
 
     def __init__(
         self, connection: Connection, topic: str = "jobs", group: str = "workers", width: int = 1,
+        joins: bool = True,
     ) -> None:
         self.connection, self.epoch, self.width = connection, 0, width
         self.names = {"group_id": group, "member_id": uuid.uuid4().hex[:21] + "A"}
         (self.id,) = values(call(connection, "Metadata", 12, topics=[{"name": topic}]), "topic_id")
         until(lambda: groups.find_coordinator_error(connection, group) == 0, "a coordinator")
-        until(lambda: not errors(self.heartbeat(subscribed_topic_names=[topic])), "a join")
+        if joins:
+            until(lambda: not errors(self.heartbeat(subscribed_topic_names=[topic])), "a join")
 
     def heartbeat(self, **fields: Any) -> Message:
         return call(self.connection, "ShareGroupHeartbeat", 1, **self.names, **fields)
@@ -32,10 +34,12 @@ class Worker:
         return call(self.connection, api, 2, share_session_epoch=self.epoch - 1, topics=topics,
                     **self.names, **fields)
 
-    def fetch(self, count: int = 100, wait_ms: int = 5000, is_exact: bool = True) -> Message:
+    def fetch(
+        self, count: int = 100, wait_ms: int = 5000, is_exact: bool = True, **fields: Any,
+    ) -> Message:
         added = [{"partition_index": it} for it in range(0 if self.epoch else self.width)]
         return self.send("ShareFetch", added, max_wait_ms=wait_ms, max_records=count,
-                         batch_size=count, share_acquire_mode=int(is_exact))
+                         batch_size=count, share_acquire_mode=int(is_exact), **fields)
 
     def take(self, *arguments: Any, **options: Any) -> list[tuple[int, ...]]:
         """The first offset, last offset and delivery count of each range."""
