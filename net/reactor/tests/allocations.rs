@@ -10,7 +10,8 @@ use support::{Client, Node, Script, answer, pattern};
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// Echoes; `count` is answered with the allocations of the core's thread so far, and `slow` with nothing.
+/// Echoes; `count` is answered with the allocations of the core's thread so far, and `slow` and `quiet`
+/// with nothing.
 struct Counts;
 
 impl Script for Counts {
@@ -26,6 +27,7 @@ impl Script for Counts {
         match frame.bytes() {
             b"count" => answer(out, from, &thread_allocations().to_be_bytes()),
             b"slow" => std::thread::sleep(std::time::Duration::from_millis(1)),
+            b"quiet" => {}
             bytes => answer(out, from, bytes),
         }
         FrameVerdict::Continue
@@ -36,6 +38,20 @@ fn echo(client: &mut Client, requests: usize, payload: &[u8]) {
     for _ in 0..requests {
         client.send(payload);
         assert_eq!(client.receive(), payload);
+    }
+}
+
+/// Turns use two buffers in alternation, and a steady load may put all its responses into one of them. A
+/// request without a response adds one turn, so that the other buffer grows too.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the request needs a turn of its own"
+)]
+fn warm_up(client: &mut Client, load: impl Fn(&mut Client)) {
+    for _ in 0..20 {
+        load(client);
+        client.send(b"quiet");
+        std::thread::sleep(std::time::Duration::from_millis(5));
     }
 }
 
@@ -51,7 +67,7 @@ fn a_thousand_echoes_allocate_nothing() {
         let node = Node::start_with(1, |config| config.idle = idle, |_| Counts);
         let mut client = node.client(0);
         let payload = pattern(1, 1000);
-        echo(&mut client, 200, &payload);
+        warm_up(&mut client, |it| echo(it, 10, &payload));
         let before = count(&mut client);
         assert!(before > 0, "the allocator counts");
         echo(&mut client, 1000, &payload);
@@ -66,18 +82,19 @@ fn pipelined_echoes_allocate_nothing() {
     let node = Node::start(1, |_| Counts);
     let mut client = node.client(0);
     let payload = pattern(2, 100);
-    let joined = support::framed(&payload).repeat(PIPELINED);
-    let rounds = |count: usize, client: &mut Client| {
+    let rounds = |count: usize, depth: usize, client: &mut Client| {
+        let joined = support::framed(&payload).repeat(depth);
         for _ in 0..count {
             client.send_raw(&joined);
-            for _ in 0..PIPELINED {
+            for _ in 0..depth {
                 assert_eq!(client.receive(), payload);
             }
         }
     };
-    rounds(50, &mut client);
+    // On a busy machine yields split the rounds, so only deeper ones are sure to reach the peak.
+    warm_up(&mut client, |it| rounds(5, 4 * PIPELINED, it));
     let before = count(&mut client);
-    rounds(200, &mut client);
+    rounds(200, PIPELINED, &mut client);
     assert_eq!(count(&mut client) - before, 0);
     node.stop();
 }
@@ -86,7 +103,7 @@ fn pipelined_echoes_allocate_nothing() {
 fn the_first_yield_of_a_connection_allocates_nothing() {
     let node = Node::start(1, |_| Counts);
     let mut client = node.client(0);
-    echo(&mut client, 200, b"warm");
+    warm_up(&mut client, |it| echo(it, 10, b"as long as a count"));
     let before = count(&mut client);
 
     let frames = [&b"slow"[..], b"slow", b"last"].map(support::framed);
