@@ -300,6 +300,7 @@ def test_kafkas_tools_set_what_only_kafka_has(args):
         assert not alter(group, "g", "share.assignment.interval.ms", "1000")
         assert not alter(node, "1", "num.io.threads", None)
         command(broker, "config", "unset", "--all-brokers", "num.io.threads", code=1)
+        command(broker, "config", "unset", "--all-brokers", "leader.replication.throttled.rate")
         described = command(broker, "config", "describe", "--broker", 1, "--all")
         assert "group.share.max.record.lock.duration.ms" in described
 

@@ -370,6 +370,13 @@ async fn entries_of(
     Ok((text, json!(document)))
 }
 
+/// A broker lists these keys only while they are set.
+const THROTTLES: [&str; 3] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
 /// All keys of a resource, set or not; `None` if the broker does not tell.
 async fn known_keys(client: &Client, resource: &ConfigResource) -> Option<Vec<String>> {
     let of_broker = |id| (Target::Broker(id), ConfigResource::Broker(id));
@@ -386,7 +393,12 @@ async fn known_keys(client: &Client, resource: &ConfigResource) -> Option<Vec<St
         .call(target, &DescribeConfigs { resource })
         .await
         .ok()?;
-    Some(entries.into_iter().map(|it| it.name).collect())
+
+    let mut known = Vec::from_iter(entries.into_iter().map(|it| it.name));
+    if matches!(target, Target::Broker(_)) {
+        known.extend(THROTTLES.map(String::from));
+    }
+    Some(known)
 }
 
 /// A broker ignores the removal of an unknown key, which would hide a typing error.
