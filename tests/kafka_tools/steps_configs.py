@@ -9,9 +9,9 @@ def configs(name, options, **more):
 
 KEYS = ByDesign(
     "no effect here, and said so: all is on disk at once, in segments made ahead; "
-    "four keys are our own",
+    "five keys are our own",
     r"^ (flush\.(ms|messages)|preallocate|record\.validation|verify\.on\.fetch"
-    r"|mirror\.local\.keys|retention\.floor\.ms)=",
+    r"|mirror\.local\.keys|retention\.floor\.ms|leader\.racks)=",
 )
 OWN_FILE = ByDesign("Highwater has a configuration file of its own, with its own keys", r"^ [a-z]")
 UNKNOWN_KEY = ByDesign("a key that nothing reads is refused, as a topic's is", "")
