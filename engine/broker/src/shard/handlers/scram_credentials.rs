@@ -58,6 +58,13 @@ pub(super) fn handle_describe(
     Ok(())
 }
 
+/// The first user can log in as soon as a new node is ready, and so is listed before it is stored.
+fn unstored_first_user(core: &Core) -> Option<(&String, &Vec<Credential>)> {
+    let user = core.node.security.first_user.as_ref()?;
+    let is_unstored = core.image.security.users.is_new();
+    is_unstored.then_some((&user.name, &user.credentials))
+}
+
 fn infos_of(credentials: &[Credential]) -> Vec<CredentialInfo> {
     Hash::ALL
         .iter()
@@ -77,7 +84,8 @@ impl Rows for UserRows {
         _: &[QueryResult],
     ) -> Result<Slice, EncodeError> {
         let from = self.from.take().expect("no slice follows the last");
-        let mut rest = core.image.security.users.by_name.range(from..);
+        let users = core.image.security.users.by_name.range(from..);
+        let mut rest = unstored_first_user(core).into_iter().chain(users);
 
         let mut slice = Slice::default();
         for (user, credentials) in rest.by_ref().take(SLICE_USERS) {
@@ -125,13 +133,19 @@ fn encode_described(
     for user in decoded.users.unwrap_or_default() {
         is_repeated.insert(user.name, is_repeated.contains_key(user.name));
     }
-    let rows = Vec::from_iter(is_repeated.iter().map(
-        |(name, is_repeated)| match users.get(*name) {
-            _ if *is_repeated => (ErrorCode::DuplicateResource, Vec::new()),
-            None => (ErrorCode::ResourceNotFound, Vec::new()),
-            Some(all) => (ErrorCode::None, infos_of(all)),
-        },
-    ));
+    let find = |name: &str| {
+        let first = unstored_first_user(core).filter(|it| it.0 == name);
+        users.get(name).or(first.map(|it| it.1))
+    };
+    let rows = Vec::from_iter(
+        is_repeated
+            .iter()
+            .map(|(name, is_repeated)| match find(name) {
+                _ if *is_repeated => (ErrorCode::DuplicateResource, Vec::new()),
+                None => (ErrorCode::ResourceNotFound, Vec::new()),
+                Some(all) => (ErrorCode::None, infos_of(all)),
+            }),
+    );
     let results =
         Vec::from_iter(
             is_repeated
@@ -284,4 +298,42 @@ fn encode_altered(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
         ..Default::default()
     }
     .encode(to.version, to.bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use highwater_wire::ApiKey;
+    use highwater_wire::describe_user_scram_credentials::UserName;
+
+    use super::*;
+    use crate::testing::TestNode;
+
+    #[test]
+    fn the_first_user_is_described_before_it_is_stored() {
+        let mut node = TestNode::new(1, &[]);
+        let users = &node.shard(0).core.image.security.users;
+        let credential = users.find_or_decoy("admin", None, None);
+        let security = std::sync::Arc::make_mut(&mut node.shard(0).core.node.security);
+        security.first_user = Some(User {
+            name: "admin".into(),
+            credentials: vec![credential],
+        });
+
+        let (api, client) = (ApiKey::DescribeUserScramCredentials, node.connect(0));
+        for names in [&[][..], &[UserName { name: "admin" }]] {
+            let request = DescribeUserScramCredentialsRequest {
+                users: Some(names.into()),
+            };
+            let mut body = Vec::new();
+            request.encode(0, &mut body).unwrap();
+            node.request(0, client, api, 0, &body);
+            node.settle();
+
+            let body = node.answers(0, client, api, 0).remove(0);
+            let response = DescribeUserScramCredentialsResponse::parse(0, &body).unwrap();
+            let rows = response.results.iter().map(|it| (it.user, it.error_code));
+            assert_eq!(Vec::from_iter(rows), [("admin", 0)]);
+        }
+        assert!(node.shard(0).core.image.security.users.is_new());
+    }
 }
