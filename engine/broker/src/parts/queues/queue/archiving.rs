@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
-use highwater_base::{ErrorCode, Now, PartitionIndex};
+use highwater_base::{ErrorCode, Now};
 use highwater_groups::{DeadLetter, QueueCall};
 use highwater_meta::Topic;
 use highwater_meta::config::group::{COPIES_DEAD_LETTERS, DEAD_LETTER_TOPIC};
@@ -56,14 +56,7 @@ impl Archiving {
 /// one.
 fn destination(core: &Core, topic: &Topic, preferred: u32) -> Address {
     let count = topic.partitions;
-    let has_leader = |number: &i32| {
-        let placed = core
-            .image
-            .cluster
-            .partition((topic.id, PartitionIndex(*number)));
-        let leader = placed.and_then(|it| it.leader);
-        core.cluster.is_none() || leader.is_some_and(|it| core.is_up(it.node.0))
-    };
+    let has_leader = |number: &i32| core.leading_broker(topic, *number as u32).is_some();
     let mut numbers = (0..count).map(|step| ((preferred % count + step) % count) as i32);
     (
         topic.id,
