@@ -125,6 +125,10 @@ def parse(arguments):
             name, help=title, description=module.HELP,
             formatter_class=argparse.RawDescriptionHelpFormatter,
         ))
+    commands.choices["queues"].add_argument(
+        "--baseline", type=existing, metavar="BINARY",
+        help="another highwater to measure instead of Kafka, in alternating rounds",
+    )
     for command in (floor, omitting):
         add_common(command)
     add_common(isolated, rounds=5)

@@ -23,10 +23,12 @@ docs/performance.md has the method. Missed targets do not change the exit code; 
 something could not be measured.
 
 examples:
-  perf/run queues            three rounds: about five minutes
-  perf/run queues --quick    a smoke test
+  perf/run queues                     three rounds: about five minutes
+  perf/run queues --quick             a smoke test
+  perf/run queues --baseline BINARY   beside another build, under the same load generator
 """
 KEYS = ["queue_rate_ratio", "queue_p99_ratio", "queue_failover_ms"]
+NAMES = (("acknowledged records", "/s"), ("produce to delivery p99", "us"))
 BACKLOG_MIB = 600
 COMMON = (
     "--group=share --partitions=1 --replication-factor=3 --record-bytes=100 "
@@ -47,14 +49,26 @@ def load(bench: Bench, address: str, words: str) -> Any:
     return series
 
 
-def rounds(bench: Bench, address: str, warm_up_s: int) -> tuple[list[float], list[float]]:
+def warm_up(bench: Bench, address: str, seconds: int) -> None:
     for words in (LIVE, DRAIN):
-        load(bench, address, f"{words} -s {warm_up_s}")
-    drains = [load(bench, address, f"{DRAIN} -s 2") for _ in range(bench.rounds)]
-    if any(it["bytes"] > 0.9 * (BACKLOG_MIB << 20) for it in drains):
+        load(bench, address, f"{words} -s {seconds}")
+
+
+def drain_rate(bench: Bench, address: str) -> float:
+    series = load(bench, address, f"{DRAIN} -s 2")
+    if series["bytes"] > 0.9 * (BACKLOG_MIB << 20):
         raise CannotMeasure("the workers have emptied the backlog; raise BACKLOG_MIB")
-    lives = [load(bench, address, f"{LIVE} -s 4") for _ in range(bench.rounds)]
-    return [it["records_per_s"] for it in drains], [it["latency"]["p99_us"] for it in lives]
+    return float(series["records_per_s"])
+
+
+def live_p99_us(bench: Bench, address: str) -> float:
+    return float(load(bench, address, f"{LIVE} -s 4")["latency"]["p99_us"])
+
+
+def rounds(bench: Bench, address: str, warm_up_s: int) -> tuple[list[float], list[float]]:
+    warm_up(bench, address, warm_up_s)
+    rates = [drain_rate(bench, address) for _ in range(bench.rounds)]
+    return rates, [live_p99_us(bench, address) for _ in range(bench.rounds)]
 
 
 def failover_ms(bench: Bench, cluster: Cluster) -> float:
@@ -68,7 +82,28 @@ def failover_ms(bench: Bench, cluster: Cluster) -> float:
     return float(series["latency"]["max_us"]) / 1000
 
 
+def measure_beside(bench: Bench, baseline: Path) -> list[Line]:
+    """Both clusters run all the time, and take turns under load."""
+    work, lines = Path(str(bench.work)), []
+    with Cluster(baseline, work / "baseline") as old, Cluster(bench.broker, work / "own") as new:
+        addresses = old.address, new.address
+        for address in addresses:
+            warm_up(bench, address, 2)
+
+        for key, (what, unit), sample in zip(KEYS, NAMES, (drain_rate, live_p99_us), strict=False):
+            pairs = [[sample(bench, it) for it in addresses] for _ in range(bench.rounds)]
+            theirs, ours = map(list, zip(*pairs, strict=True))
+            ratio = median(ours) / median(theirs)
+            lines.append(Line(key, f"{what}, against the baseline", unit, theirs, ours, ratio))
+
+    rate, p99 = lines
+    return [at_least(rate, rate.value, 0.9), p99]
+
+
 def measure(bench: Bench, options: Namespace) -> list[Line]:
+    if options.baseline:
+        return measure_beside(bench, options.baseline)
+
     kafka.fetch()
     work = Path(str(bench.work))
     with Cluster(bench.broker, work / "own") as cluster:
@@ -76,10 +111,9 @@ def measure(bench: Bench, options: Namespace) -> list[Line]:
         gaps = [failover_ms(bench, cluster) for _ in range(bench.rounds)]
     with KafkaCluster(work / "kafka") as peer:
         theirs = rounds(bench, peer.address, 2 if options.quick else 40)
-    names = (("acknowledged records", "/s"), ("produce to delivery p99", "us"))
     rate, p99 = (
         Line(key, f"{what}, against Kafka", unit, against, own, median(own) / median(against))
-        for key, (what, unit), against, own in zip(KEYS, names, theirs, ours, strict=False)
+        for key, (what, unit), against, own in zip(KEYS, NAMES, theirs, ours, strict=False)
     )
     pause = Line(KEYS[2], "longest wait when the leader is killed", "ms", [], gaps)
     return [at_least(rate, rate.value, 3), at_most(p99, p99.value, 0.333),
