@@ -18,6 +18,7 @@ mod tests;
 
 use highwater_base::mutants::mutant;
 use highwater_meta::internal_topics;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use highwater_base::disk::{BootDisk, DiskError};
@@ -200,6 +201,25 @@ impl LoggedMetadata {
         self.numbered().take(self.committed)
     }
 
+    /// The oldest metadata that can be in effect, given the `image` of the committed records. The first
+    /// snapshot of a shortened log is committed, even if this node has ended before it learned so.
+    fn certain_image<'a>(&self, image: &'a Image) -> Cow<'a, Image> {
+        let is_end = |it: &MetadataRecord| *it == MetadataRecord::SnapshotEnd;
+        let is_behind = self.first > 0 && image.version() == 0 && !mutant("B85");
+        let Some(end) = is_behind
+            .then(|| self.records.iter().position(is_end))
+            .flatten()
+        else {
+            return Cow::Borrowed(image);
+        };
+
+        let mut certain = image.clone();
+        for (offset, record) in self.numbered().take(end + 1) {
+            certain.apply_at(offset, record);
+        }
+        Cow::Owned(certain)
+    }
+
     /// A copy with the image of core 0, if the node has other cores.
     fn for_other_cores(&self, image: &Image, cores: usize) -> LoggedMetadata {
         LoggedMetadata {
@@ -241,7 +261,8 @@ pub fn recover_shard(
     if let Some(expiration_ms) = image.producer_id_expiration_ms() {
         store.set_producer_id_expiration_ms(expiration_ms);
     }
-    let mut recovered = facts.recover_partitions(core, (&image, &known), &mut store, boot)?;
+    let images = (&image, &*metadata.certain_image(&image), &known);
+    let mut recovered = facts.recover_partitions(core, images, &mut store, boot)?;
     recovered.replicas.unknown_topics = unknown_topics;
     recovered.replicas.removals = start.map(|_| facts.plan_removals(boot));
     if let Some(cluster) = &facts.cluster {
@@ -341,7 +362,8 @@ impl BootFacts<'_> {
         let mut unknown_topics = Vec::new();
         if self.cluster.is_some() {
             // Data that no topic has may belong to one whose record is still to come.
-            let images = [&*image, &self.known_topics(image, &metadata)];
+            let certain = metadata.certain_image(image);
+            let images = [&*certain, &self.known_topics(image, &metadata)];
             let moved =
                 set_aside::set_moved_aside(boot, images, self.retention(), self.now.wall_ms);
             let moved =

@@ -70,7 +70,7 @@ impl BootFacts<'_> {
             }
         }
         // Without metadata this process only copies them, and the next one needs the record.
-        if !metadata.records.is_empty() {
+        if known.version() > 0 {
             store.forget_marks(self.now, [UNOPENED].into_iter());
         }
         let log_end = Offset((metadata.first + metadata.records.len() as u64) as i64);

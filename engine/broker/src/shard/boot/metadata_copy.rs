@@ -15,7 +15,7 @@ use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Epoch, NodeId, Offset, PartitionIndex};
 use highwater_consensus::Vote;
-use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
+use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID, MetadataRecord};
 use highwater_store::log_file::LogFile;
 use highwater_store::segment::partition_directory;
 use highwater_store::{LedgerImage, PartitionKey, Quorum, Store};
@@ -68,6 +68,12 @@ fn wanted_end(boot: &dyn BootDisk) -> Result<Option<Offset>, DiskError> {
     }
 }
 
+/// A shortened log may begin before its snapshot, and the records up to that one are skipped.
+pub(super) fn yields_no_image(log_start: Offset, records: &[MetadataRecord]) -> bool {
+    let lacks_snapshot = || !records.contains(&MetadataRecord::SnapshotBegin) && !mutant("B86");
+    records.is_empty() || (log_start > Offset::ZERO && lacks_snapshot())
+}
+
 impl BootFacts<'_> {
     /// The metadata log as it is on disk, or an empty one where that is of no use and others can fill it.
     pub(super) fn replay_or_copy(
@@ -88,7 +94,7 @@ impl BootFacts<'_> {
             }
             Ok(mut it)
                 if may_copy
-                    && it.records.is_empty()
+                    && yields_no_image(store.log_start(it.start.log), &it.records)
                     && self.ledgers.keys().any(|key| *key != KEY) =>
             {
                 // A log that fell behind a snapshot is emptied, and the process may end just then. The node

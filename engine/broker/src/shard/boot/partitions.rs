@@ -30,10 +30,11 @@ pub(super) struct RecoveredPartitions {
 
 impl BootFacts<'_> {
     /// The logs of a core. `known` has the topics of the image, and those that may be in it soon.
+    /// `certain` is the image, or the snapshot that it is about to load.
     pub(super) fn recover_partitions(
         &self,
         core: CoreId,
-        (image, known): (&Image, &Image),
+        (image, certain, known): (&Image, &Image, &Image),
         store: &mut Store,
         boot: &mut dyn BootDisk,
     ) -> Result<RecoveredPartitions, String> {
@@ -50,7 +51,7 @@ impl BootFacts<'_> {
             for partition in 0..topic.partitions {
                 let cores = self.identity.cores;
                 let has_it = |image: &Image| image.core_of(topic, partition, cores) == Some(core);
-                if !(has_it(known) || there.is_some() && has_it(image)) {
+                if !(has_it(known) || certain.topic(topic.id).is_some() && has_it(certain)) {
                     continue;
                 }
                 let is_there = there.is_some_and(|topic| partition < topic.partitions);

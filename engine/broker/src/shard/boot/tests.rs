@@ -7,8 +7,9 @@ use highwater_meta::record::{PlacedPartition, encode_batch};
 use highwater_meta::{Image, METADATA_TOPIC, METADATA_TOPIC_ID, MetadataRecord};
 use highwater_store::{LedgerImage, MarksLedger, Quorum, Store, StoreConfig};
 
+use super::metadata_copy::yields_no_image;
 use super::set_aside::{Moved, Tombstones};
-use super::{logged_metadata, metadata_spec, restored, set_aside};
+use super::{LoggedMetadata, logged_metadata, metadata_spec, restored, set_aside};
 use crate::base::quarantine::{DeleteRetention, Entry, Note, Reason};
 use crate::testing::disk::SimDisk;
 
@@ -267,4 +268,35 @@ fn a_start_of_a_cluster_node_applies_what_is_committed() {
     let appended = store.append(log, now, &header, &batch, None);
     assert_eq!(appended.expect("there is room").next_offset, Offset(1));
     assert_eq!(logged_metadata(&store, log, records.to_vec()).committed, 0);
+}
+
+/// The node has restarted to load a snapshot, and its replicas have moved away meanwhile.
+#[test]
+fn the_first_snapshot_of_a_shortened_log_counts_before_its_commit_is_known() {
+    let (orders, later) = (TopicId([1; 16]), TopicId([2; 16]));
+    let mut records = vec![created("orders", orders)];
+    records.extend(tombstones_of(&records).0.snapshot());
+    records.push(created("later", later));
+    let metadata = LoggedMetadata {
+        first: 100,
+        committed: 1,
+        records: records.into(),
+        restored: Vec::new(),
+        image: None,
+    };
+
+    let empty = tombstones_of(&[]).0;
+    let certain = metadata.certain_image(&empty);
+    assert!(certain.topic(orders).is_some() && certain.topic(later).is_none());
+}
+
+/// It would otherwise create the replicas of the coming snapshot as empty logs, on top of their files.
+#[test]
+fn a_node_waits_for_the_snapshot_of_a_shortened_log() {
+    let mut records = vec![created("orders", TopicId([1; 16]))];
+    assert!(!yields_no_image(Offset::ZERO, &records));
+    assert!(yields_no_image(Offset(100), &records));
+
+    records.extend(tombstones_of(&records).0.snapshot());
+    assert!(!yields_no_image(Offset(100), &records));
 }
