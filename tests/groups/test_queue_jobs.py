@@ -127,6 +127,26 @@ def test_added_partitions_start_at_their_first_record(args):
         assert sorted(done) == [(0, 1), (1, 0), (2, 0), (3, 0)]
 
 
+def test_a_topic_that_is_created_again_without_workers_starts_at_its_first_record(args):
+    with running(args, sets=SETTINGS) as broker:
+        create(broker, 2)
+        worker = Worker(broker.connect(), width=2)
+        assert not take(worker)
+        assert not errors(worker.heartbeat(member_epoch=-1))
+
+        command(broker, "topic", "delete", "jobs", "--yes")
+        broker.stop()
+        broker.start_again()
+        command(broker, "topic", "create", "jobs", "-p", 2)
+        for partition in range(2):
+            put(broker.connect(), partition, b"job")
+        assert total(broker, "lag") == 2
+
+        worker, done = Worker(broker.connect(), width=2), []
+        until(lambda: done.extend(take(worker)) or len(done) >= 2, "all are delivered")
+        assert sorted(done) == [(0, 0), (1, 0)]
+
+
 def test_a_poison_job_exhausts_only_itself_in_few_fetches(args):
     with running(args, sets=SETTINGS) as broker:
         create(broker, 4, EARLIEST)

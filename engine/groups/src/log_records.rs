@@ -7,7 +7,8 @@
 
 use crate::consumer::kind::GroupKind;
 use crate::consumer::records::{
-    ASSIGNMENT_EPOCH, CURRENT, DELIVERY, GROUP_EPOCH, MEMBER, REMOVALS, TARGET, TOPOLOGY,
+    ASSIGNMENT_EPOCH, CURRENT, DELIVERY, GROUP_EPOCH, MEMBER, REMOVALS, SUBSCRIPTION, TARGET,
+    TOPOLOGY,
 };
 
 use std::ops::Deref;
@@ -348,7 +349,8 @@ pub fn decode_key(bytes: &[u8]) -> Result<Key<'_>, DecodeError> {
                 member: "",
             }
         }
-        kind if let (_, MEMBER | TARGET | CURRENT) | (GroupKind::Share, DELIVERY | REMOVALS) =
+        kind if let (_, MEMBER | TARGET | CURRENT)
+        | (GroupKind::Share, DELIVERY | REMOVALS | SUBSCRIPTION) =
             GroupKind::split(kind) =>
         {
             Key::Consumer {

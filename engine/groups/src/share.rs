@@ -3,7 +3,8 @@
 //! ```text
 //! worker ──ShareFetch──> leader of the partition ──`call`──> coordinator of the group
 //! `schedule`: the next   `window`: locks, counts             `keeping`: one `state` per partition
-//! partition of a session                                     `starts`, `removals`, `rounds`
+//! partition of a session                                     `starts`, `subscriptions`,
+//!                                                            `removals`, `rounds`
 //! ```
 //!
 //! A state is a record of its group, so that a reset or a deletion is atomic with the check that the group
@@ -17,4 +18,5 @@ pub(crate) mod rounds;
 pub(crate) mod schedule;
 mod starts;
 pub(crate) mod state;
+pub(crate) mod subscriptions;
 pub(crate) mod window;

@@ -163,6 +163,7 @@ impl Group {
             .consumer_records
             .iter()
             .filter_map(|(key, slot)| Some((&key[..], &slot.latest()?[..])))
+            .filter(|(key, _)| !records::is_auxiliary(key))
             .peekable();
         live.peek()
             .is_some()
@@ -178,12 +179,13 @@ impl Group {
         self.note_appeared_topics(turn);
         let subscribes = request.extension.kind() == GroupKind::Share && request.epoch >= 0;
         let names = request.topics.as_deref().filter(|_| subscribes);
-        let unread = self.unread_topics(turn.topics, names.unwrap_or_default());
+        let names = names.unwrap_or_default();
+        let unread = self.unread_topics(turn.topics, names);
 
         // The subscription must not reach the log alone: its topics would count as having appeared later.
         let first = turn.actions.len();
         let answer = self.consumer_heartbeat(turn, request)?;
-        if let Some(batch) = self.note_subscribed(turn, unread) {
+        if let Some(batch) = self.note_subscribed(turn, names, unread) {
             turn.actions.insert(first, Action::Write(batch));
         }
         Ok(answer)

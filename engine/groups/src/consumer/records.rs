@@ -19,6 +19,7 @@ use crate::consumer::streams::Application;
 use crate::consumer::streams::messages::Process;
 use crate::log_records::{Key, decode_key};
 use crate::share::removals::Removals;
+use crate::share::subscriptions::Remembered;
 use crate::{DeliveryState, Protocol};
 
 /// The kinds of keys.
@@ -33,6 +34,8 @@ pub(crate) const TOPOLOGY: i16 = 4;
 pub(crate) const DELIVERY: i16 = 9;
 /// Likewise.
 pub(crate) const REMOVALS: i16 = 10;
+/// Only of share groups. Its key has the name of a topic in place of a member.
+pub(crate) const SUBSCRIPTION: i16 = 11;
 pub(super) const OF_MEMBER: [i16; 3] = [MEMBER, TARGET, CURRENT];
 /// The tagged field of a member's record with [`Profile::principal`].
 const PRINCIPAL_TAG: u32 = OWN_TAG + 1;
@@ -65,6 +68,13 @@ pub(crate) fn key(of: GroupKind, kind: i16, group: &str, member: &str) -> Vec<u8
         of as i16 + kind,
         &[group, member][..1 + usize::from(OF_MEMBER.contains(&kind) || kind >= DELIVERY)],
     )
+}
+
+/// Whether a record says nothing of its group's existence or kind. Release 0.3.0 skips such records, and so
+/// leaves them behind when it deletes their group.
+pub(super) fn is_auxiliary(key: &[u8]) -> bool {
+    matches!(decode_key(key), Ok(Key::Consumer { kind, .. })
+        if matches!(GroupKind::split(kind).1, REMOVALS | SUBSCRIPTION))
 }
 
 fn put_partitions(out: &mut Vec<u8>, partitions: &Partitions) {
@@ -239,13 +249,12 @@ impl Value {
 /// # Errors
 /// The bytes are no value of this kind.
 pub fn describe(kind: i16, value: &[u8]) -> Result<String, DecodeError> {
-    if GroupKind::split(kind).1 == DELIVERY {
-        return DeliveryState::decode(value).map(|it| format!("{it:?}"));
+    match GroupKind::split(kind).1 {
+        DELIVERY => DeliveryState::decode(value).map(|it| format!("{it:?}")),
+        REMOVALS => Removals::decode(value).map(|it| format!("{it:?}")),
+        SUBSCRIPTION => Remembered::decode(value).map(|it| format!("{it:?}")),
+        _ => Value::decode(kind, value).map(|it| format!("{it:?}")),
     }
-    if GroupKind::split(kind).1 == REMOVALS {
-        return Removals::decode(value).map(|it| format!("{it:?}"));
-    }
-    Value::decode(kind, value).map(|it| format!("{it:?}"))
 }
 
 impl ConsumerGroup {
@@ -303,7 +312,7 @@ impl ConsumerGroup {
                 continue;
             };
             group.kind = GroupKind::split(kind).0;
-            if let DELIVERY | REMOVALS = GroupKind::split(kind).1 {
+            if GroupKind::split(kind).1 == DELIVERY {
                 continue;
             }
             let (member, found) = members.entry(member).or_default();

@@ -61,12 +61,17 @@ pub(super) fn key_of(kind: i16, group: &str, (topic, number): Address) -> Vec<u8
 /// The partition whose [`DeliveryState`] a record with this key holds.
 #[must_use]
 pub fn partition_of(key: &[u8]) -> Option<Address> {
+    address_in(key, DELIVERY)
+}
+
+/// The partition in a key, if the key is of this kind.
+pub(super) fn address_in(key: &[u8], wanted: i16) -> Option<Address> {
     let Ok(Key::Consumer { kind, member, .. }) = decode_key(key) else {
         return None;
     };
     let (topic, number) = member
         .split_once(':')
-        .filter(|_| GroupKind::split(kind).1 == DELIVERY)?;
+        .filter(|_| GroupKind::split(kind).1 == wanted)?;
     Some((
         TopicId(u128::from_str_radix(topic, 16).ok()?.to_be_bytes()),
         number.parse().ok()?,
@@ -100,26 +105,32 @@ impl Group {
     }
 
     /// Removes the states of unknown topics that were last saved before `before_ms`. Others never expire.
-    /// Returns whether the group had started nowhere.
+    /// Returns whether the group had started nowhere, and awaits no topic.
     pub(crate) fn expire_states(
         &self,
         topics: &Topics,
         before_ms: Timestamp,
         batch: &mut Records,
     ) -> bool {
-        let mut has_started = false;
+        let (mut has_started, mut expired) = (false, BTreeSet::new());
         for (partition, slot) in self.state_slots() {
             let state = slot.latest().and_then(|it| DeliveryState::decode(it).ok());
             has_started |= state.as_ref().is_none_or(|it| it.start >= 0);
             if !topics.names.contains_key(&partition.0)
                 && state.is_some_and(|it| it.saved_ms < before_ms)
             {
-                self.remove_state(batch, partition);
+                batch.consumer(&self.id, &key_of(DELIVERY, &self.id, partition), None);
+                expired.insert(partition);
                 // The next sweep removes the rest of the group.
                 has_started = true;
             }
         }
-        !has_started
+        if !expired.is_empty() {
+            self.forget_removed(batch, |it| expired.contains(&it));
+        }
+
+        let awaits_topic = self.expire_names(topics, before_ms, batch);
+        !has_started && !awaits_topic
     }
 
     pub(super) fn has_state(&self, partition: Address) -> bool {
@@ -153,11 +164,6 @@ impl Group {
         state.saved_ms = batch.timestamp();
         let key = key_of(DELIVERY, &self.id, partition);
         batch.consumer(&self.id, &key, Some(&state.encode()));
-    }
-
-    fn remove_state(&self, batch: &mut Records, partition: Address) {
-        batch.consumer(&self.id, &key_of(DELIVERY, &self.id, partition), None);
-        self.forget_removed(batch, partition);
     }
 
     /// The state with which a partition that has none begins. Adds those that have to precede it.
@@ -251,23 +257,36 @@ impl Group {
                 return Err(ErrorCode::NonEmptyGroup);
             }
             ShareCommand::Reset(offsets) => self.reset_states(turn, offsets, batch)?,
-            ShareCommand::Delete(topics) => states = self.delete_states(&topics, batch),
+            ShareCommand::Delete(ids) => states = self.delete_states(turn.topics, &ids, batch),
         }
         Ok(states)
     }
 
-    /// Returns the partitions that had a state.
-    fn delete_states(&self, topics: &BTreeSet<TopicId>, batch: &mut Records) -> ShareStates {
-        let mut deleted = ShareStates::new();
+    /// Returns the partitions that had a state, or were about to get one.
+    fn delete_states(
+        &self,
+        topics: &Topics,
+        ids: &BTreeSet<TopicId>,
+        batch: &mut Records,
+    ) -> ShareStates {
+        for name in ids.iter().filter_map(|it| topics.names.get(it)) {
+            self.forget_name(batch, name);
+        }
+
+        let mut later = self.later_partitions(topics);
+        later.retain(|(topic, _)| ids.contains(topic));
+        let mut deleted =
+            ShareStates::from_iter(later.into_iter().map(|it| (it, DeliveryState::default())));
         for (key, slot) in &self.consumer_records {
             if let Some(partition) = partition_of(key)
-                && topics.contains(&partition.0)
+                && ids.contains(&partition.0)
                 && slot.latest().is_some()
             {
-                self.remove_state(batch, partition);
+                batch.consumer(&self.id, key, None);
                 deleted.insert(partition, DeliveryState::default());
             }
         }
+        self.forget_removed(batch, |(topic, _)| ids.contains(&topic));
         deleted
     }
 
@@ -278,15 +297,20 @@ impl Group {
         batch: &mut Records,
     ) -> Result<(), ErrorCode> {
         self.add_unnamed(turn.topics, &mut offsets);
-        let added = offsets.keys().filter(|it| !self.has_state(**it)).count();
+        let known = Vec::from_iter(offsets.keys().map(|it| self.latest_state(*it)));
+        let added = known.iter().filter(|it| **it == Ok(None)).count();
         self.check_room(turn, added)?;
 
         if self.kind().is_none() {
             self.found(turn, GroupKind::Share);
         }
-        for (partition, offset) in offsets {
-            let known = self.latest_state(partition).ok().flatten();
-            let leader_epoch = known.map_or(0, |it| it.leader_epoch);
+        let ids = BTreeSet::from_iter(offsets.keys().map(|(topic, _)| *topic));
+        let names = ids.iter().filter_map(|it| turn.topics.names.get(it));
+        self.remember(turn, names.map(|it| &**it).collect(), (&ids, added), batch);
+
+        self.forget_removed(batch, |it| offsets.contains_key(&it));
+        for ((partition, offset), known) in offsets.into_iter().zip(known) {
+            let leader_epoch = known.ok().flatten().map_or(0, |it| it.leader_epoch);
             let start = offset.clamp(-1, OFFSET_MAX);
             let mut state = DeliveryState {
                 state_epoch: turn.ids.next_u64() as i64,
@@ -296,7 +320,6 @@ impl Group {
                 ..DeliveryState::default()
             };
             self.put_state(batch, partition, &mut state);
-            self.forget_removed(batch, partition);
         }
         Ok(())
     }

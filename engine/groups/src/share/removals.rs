@@ -3,17 +3,19 @@
 //! The count has a record of its own, which earlier releases skip. It is written in the batch of the state
 //! that has passed those records.
 
+use std::ops::Bound;
+
 use highwater_wire::error::DecodeError;
 use highwater_wire::stored;
 use highwater_wire::writer::Fixed;
 
-use crate::DeliveryState;
-use crate::consumer::records::REMOVALS;
+use crate::consumer::records::{self, REMOVALS};
 use crate::group::Group;
 use crate::partition::Records;
-use crate::share::keeping::{Address, key_of};
+use crate::share::keeping::{Address, address_in, key_of};
 use crate::share::state::OFFSET_MAX;
 use crate::slot::Slot;
+use crate::{DeliveryState, GroupKind};
 
 /// The stored count of one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,11 +84,14 @@ impl Group {
         }
     }
 
-    pub(super) fn forget_removed(&self, batch: &mut Records, partition: Address) {
-        let key = key_of(REMOVALS, &self.id, partition);
-        let slot = self.consumer_records.get(&key[..]);
-        if slot.and_then(Slot::latest).is_some() {
-            batch.consumer(&self.id, &key, None);
+    /// Few partitions have a count, so this walks the counts rather than the partitions.
+    pub(super) fn forget_removed(&self, batch: &mut Records, is_chosen: impl Fn(Address) -> bool) {
+        let first = records::key(GroupKind::Share, REMOVALS, &self.id, "");
+        let bounds = (Bound::Included(&first[..]), Bound::Unbounded);
+        for (key, slot) in self.consumer_records.range::<[u8], _>(bounds) {
+            if address_in(key, REMOVALS).is_some_and(&is_chosen) && slot.latest().is_some() {
+                batch.consumer(&self.id, key, None);
+            }
         }
     }
 }

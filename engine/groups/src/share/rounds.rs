@@ -1,6 +1,7 @@
 //! The coordinator reminds the leaders of a share group's partitions of it, whether or not it has workers.
 //! A leader would otherwise write no dead letters after a failover, and not notice what retention removes.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use highwater_base::Now;
 
 use crate::DeliveryState;
 use crate::group::Group;
+use crate::partition::Records;
 use crate::share::keeping::{Address, partition_of};
 use crate::turn::{Action, Turn};
 
@@ -61,14 +63,23 @@ impl Group {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let records = self.consumer_records.range((from, Bound::Unbounded));
         let page = Vec::from_iter(records.take(PAGE_RECORDS));
+        let (topics, mut names) = (turn.topics, BTreeSet::new());
         for (key, slot) in &page {
             let state = || DeliveryState::decode(slot.durable()?).ok();
             if let Some(partition) = partition_of(key)
-                && turn.topics.names.contains_key(&partition.0)
+                && let Some(name) = topics.names.get(&partition.0)
                 && let Some(state) = state().filter(|it| it.start >= 0)
             {
                 self.remind(turn, partition, &state);
+                names.extend(slot.latest().map(|_| &**name));
             }
+        }
+
+        // The topic may be a later one, or an earlier release may have written its states.
+        let mut batch = Records::at(now.wall_ms);
+        self.remember(turn, names, (&BTreeSet::new(), 0), &mut batch);
+        if !batch.is_empty() {
+            turn.actions.push(Action::Write(batch));
         }
 
         let last = page.get(PAGE_RECORDS - 1).map(|(key, _)| Arc::clone(key));

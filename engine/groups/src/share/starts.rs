@@ -6,7 +6,7 @@
 //! The states themselves tell the two apart. A new subscription gives the last partition of its topic an
 //! undecided state, and a topic that appears under a subscription gets a state for partition 0. So the
 //! partitions *after the last one with a state* are the later ones. They get their states in ascending
-//! order.
+//! order. A subscription outlives its workers (`subscriptions`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,8 +53,12 @@ impl Group {
         })
     }
 
-    fn is_subscribed(&self, name: &str) -> bool {
+    pub(super) fn has_subscriber(&self, name: &str) -> bool {
         self.consumers().is_some_and(|it| it.names_topic(name))
+    }
+
+    fn is_subscribed(&self, topics: &Topics, name: &str) -> bool {
+        self.has_subscriber(name) || self.has_awaited(topics, name)
     }
 
     /// The topics that have appeared under a subscription, and have no state yet.
@@ -63,8 +67,9 @@ impl Group {
             .consumers()
             .into_iter()
             .flat_map(|it| it.named_topics());
-        let existing = names.filter_map(|name| topics.by_name.get(name));
-        existing
+        names
+            .chain(self.awaited_names(topics))
+            .filter_map(|name| topics.by_name.get(name))
             .filter(|(id, count)| self.last_with_state(*id, *count as i32).is_none())
             .map(|(id, _)| *id)
             .collect()
@@ -115,8 +120,7 @@ impl Group {
         Some(batch)
     }
 
-    /// Adds a state for each topic that has appeared, while the members that it appeared to are still
-    /// there.
+    /// Adds a state for each topic that has appeared.
     pub(crate) fn note_appeared_topics(&mut self, turn: &mut Turn<'_>) {
         let version = Some(turn.topics.version);
         let Some(upkeep) = self.upkeep().filter(|it| it.topics_version != version) else {
@@ -132,23 +136,36 @@ impl Group {
         turn.actions.extend(batch.map(Action::Write));
     }
 
-    /// The existing topics among these that no member subscribes to, and that have no state. Each with its
-    /// last partition.
+    /// The existing topics among these that the group has not subscribed to, and that have no state. Each
+    /// with its last partition.
     pub(crate) fn unread_topics(&self, topics: &Topics, names: &[String]) -> BTreeSet<Address> {
-        let new = names.iter().filter(|name| !self.is_subscribed(name));
+        let new = names
+            .iter()
+            .filter(|name| !self.is_subscribed(topics, name));
         new.filter_map(|name| topics.by_name.get(name.as_str()))
             .filter(|(id, count)| self.last_with_state(*id, *count as i32).is_none())
             .map(|(id, count)| (*id, *count as i32 - 1))
             .collect()
     }
 
-    /// Records which partitions a new subscription has found.
+    /// Records the names of a subscription, and which partitions it has found.
     pub(crate) fn note_subscribed(
         &self,
         turn: &Turn<'_>,
+        names: &[String],
         last: BTreeSet<Address>,
     ) -> Option<Records> {
-        self.new_states(turn, Vec::from_iter(last), &DeliveryState::undecided())
+        // A name without its state would make an existing topic count as having appeared later.
+        let starting = BTreeSet::from_iter(last.iter().map(|(topic, _)| *topic));
+        let states = last.len();
+        let mut batch = match states {
+            0 => Records::at(turn.now.wall_ms),
+            _ => self.new_states(turn, Vec::from_iter(last), &DeliveryState::undecided())?,
+        };
+
+        let names = names.iter().map(String::as_str).collect();
+        self.remember(turn, names, (&starting, states), &mut batch);
+        (!batch.is_empty()).then_some(batch)
     }
 
     /// What has to be stored together with the first state of a partition.
@@ -159,7 +176,7 @@ impl Group {
             topics
                 .names
                 .get(&topic)
-                .is_some_and(|it| self.is_subscribed(it))
+                .is_some_and(|it| self.is_subscribed(topics, it))
         };
         match last {
             _ if mutant("Q13") => FirstState::Original { last: None },

@@ -12,6 +12,7 @@ use crate::harness::{GROUP, World, config};
 use crate::share::ask;
 
 const TOPIC: TopicId = TopicId([1; 16]);
+const FORMER_TOPIC: TopicId = TopicId([2; 16]);
 const UNDECIDED: i64 = -1;
 
 fn set_partitions(world: &mut World, count: u32) {
@@ -96,6 +97,70 @@ fn a_topic_that_appears_under_a_subscription_starts_at_its_first_record() {
     assert_eq!(starts(&mut world, [2, 0, 1]), [0; 3]);
 }
 
+/// The group has read a former topic of the same name, and its last worker has left.
+fn idle_without_topic() -> World {
+    let mut world = World::new(config());
+    let name = "jobs".into();
+    world.coordinator.set_topic(&name, Some((FORMER_TOPIC, 1)));
+    heartbeat(&mut world, "worker", 0);
+    heartbeat(&mut world, "worker", -1);
+    world.coordinator.set_topic(&name, None);
+    world
+}
+
+#[test]
+fn a_topic_that_is_created_again_without_workers_starts_at_its_first_record() {
+    let mut world = idle_without_topic();
+    world.pass_ms(config().offsets_retention_ms / 2);
+    world.restart();
+    set_partitions(&mut world, 2);
+    assert_eq!(described(&mut world).len(), 2, "it is in the backlog");
+
+    heartbeat(&mut world, "next", 0);
+    assert_eq!(starts(&mut world, [1, 0]), [0; 2]);
+}
+
+#[test]
+fn a_group_forgets_a_topic_that_stays_deleted() {
+    let mut world = idle_without_topic();
+    (0..4).for_each(|_| world.pass_ms(config().offsets_retention_ms));
+    let description = ask(&mut world, ShareCommand::Describe);
+    assert_eq!(description, Err(ErrorCode::GroupIdNotFound));
+}
+
+#[test]
+fn a_subscription_after_the_deletion_of_offsets_is_a_new_one() {
+    let mut world = subscribed(2);
+    heartbeat(&mut world, "worker", -1);
+    ask(&mut world, ShareCommand::Delete([TOPIC].into())).unwrap();
+    (0..12).for_each(|_| world.pass_ms(1000));
+
+    heartbeat(&mut world, "next", 0);
+    assert_eq!(starts(&mut world, [0, 1]), [UNDECIDED; 2]);
+}
+
+#[test]
+fn a_reset_subscribes_to_the_name_of_its_topic() {
+    let mut world = World::new(config());
+    let former = Some((FORMER_TOPIC, 1));
+    world.coordinator.set_topic(&"jobs".into(), former);
+    let offsets = [((FORMER_TOPIC, 0), 7)].into();
+    ask(&mut world, ShareCommand::Reset(offsets)).unwrap();
+
+    set_partitions(&mut world, 1);
+    heartbeat(&mut world, "worker", 0);
+    assert_eq!(starts(&mut world, [0]), [0]);
+}
+
+#[test]
+fn the_offsets_of_a_topic_can_be_deleted_as_soon_as_it_has_appeared() {
+    let mut world = idle_without_topic();
+    set_partitions(&mut world, 2);
+    let deleted = ask(&mut world, ShareCommand::Delete([TOPIC].into())).unwrap();
+    assert_eq!(deleted.len(), 2);
+    assert!(described(&mut world).is_empty());
+}
+
 #[test]
 fn many_later_partitions_get_their_states_in_several_steps() {
     let mut world = subscribed(1);
@@ -140,6 +205,10 @@ fn removed_jobs_are_counted_once_across_saves_and_leaders() {
         world.restart();
     }
     assert_eq!(described(&mut world)[&0].removed, 6);
+
+    heartbeat(&mut world, "worker", -1);
+    ask(&mut world, ShareCommand::Reset([((TOPIC, 0), 9)].into())).unwrap();
+    assert_eq!(described(&mut world)[&0].removed, 0);
 }
 
 #[test]
