@@ -184,8 +184,12 @@ def test_rights_and_quotas_apply_to_an_open_session(args: Namespace, path: Path)
         assert errors(worker.fetch()) == {TOPIC_DENIED}
         site.admin("acl", "delete", "--user=app", "--deny", "--yes")
         site.admin("quota", "set", "--user=app", "consumer_byte_rate=250")
+        assert worker.take() == [(1, 2, 1)]
+
+        # The pause of 11 s begins only when the worker asks for more.
+        assert not worker.acknowledge((1, 1, ACCEPT), (2, 2, RELEASE))
         response = worker.fetch()
-        assert response["throttle_time_ms"], response
+        assert response["throttle_time_ms"] > 0 and not list(values(response, "acquired_records"))
 
 
 def test_a_streams_group_gets_its_topics_tasks_and_endpoints(args: Namespace) -> None:

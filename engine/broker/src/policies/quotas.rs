@@ -110,10 +110,7 @@ impl Quotas {
         self.resolve_limits(core, now, id, client_id);
         for (kind, applies) in [
             (Kind::Produce, api == ApiKey::Produce),
-            (
-                Kind::Fetch,
-                matches!(api, ApiKey::Fetch | ApiKey::ShareFetch),
-            ),
+            (Kind::Fetch, api == ApiKey::Fetch),
             (Kind::RequestTime, true),
         ] {
             if applies
@@ -169,6 +166,24 @@ impl Quotas {
             limit_of(core, request.connection, Kind::Fetch),
             bytes as u64,
         );
+    }
+
+    /// Charges fetched bytes without a pause, for a client that has to report on them in time. It pauses
+    /// when it asks for more, in [`Quotas::pause_for_charges`].
+    pub fn charge_only(&mut self, core: &Core, request: &Request, bytes: usize) {
+        if let Some(limit) = limit_of(core, request.connection, Kind::Fetch) {
+            self.buckets
+                .charge(core.meters.now_ns, limit, bytes as u64, core.cores as u64);
+        }
+    }
+
+    /// Pauses a client until its earlier fetches are within its quota. Returns whether it has to pause.
+    pub fn pause_for_charges(&mut self, core: &mut Core, request: &Request) -> bool {
+        if !core.has_quotas() {
+            return false;
+        }
+        self.charge_fetch(core, request, 0);
+        core.throttle_ms(request) > 0
     }
 
     pub fn deadline_ns(&self) -> Option<u64> {

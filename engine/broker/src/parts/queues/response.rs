@@ -46,7 +46,7 @@ pub fn send_response(
     let is_fetch = request.api_key == ApiKey::ShareFetch;
     let rows = Vec::from_iter(result.iter().flatten());
     let charged = rows.iter().map(|(_, it)| it.delivery.bytes).sum();
-    cx.policies.quotas.charge_fetch(cx.core, &request, charged);
+    cx.policies.quotas.charge_only(cx.core, &request, charged);
     let mut pieces = cx.core.connections.take_pieces();
     let mut bytes = cx.out.take_bytes();
     let mut hints = Hints::default();

@@ -202,7 +202,15 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             .forgotten
             .extend(topic.partitions.iter().map(|it| (topic.topic_id, it)));
     }
-    if request.epoch >= 0 {
+
+    // A pause after a delivery could outlast its locks. So a worker over its quota pauses now, when it has
+    // acknowledged its jobs, and gets no new ones.
+    let is_throttled = decoded.max_records > 0
+        && cx
+            .policies
+            .quotas
+            .pause_for_charges(cx.core, &arrived.request);
+    if request.epoch >= 0 && !is_throttled {
         request.until_ns = cx.now.plus_ms(decoded.max_wait_ms.max(0) as u64);
         request.demand = Demand {
             records: decoded.max_records.into(),
