@@ -347,3 +347,23 @@ def test_topics_are_created_only_for_a_user_who_may(args: Namespace, path: Path)
             until(lambda: not errors(streams_heartbeat(link, "app", 0)), "a join")
             audited(site, "denied", "User:app", "app-store-changelog")
         assert "app-" not in site.admin("topic", "list")
+
+
+def test_redrive_skips_no_letter_for_lack_of_rights(args: Namespace, path: Path) -> None:
+    site, redrive = new_site(args, path), ("group", "redrive", "workers")
+    with serving(site):
+        for topic in ("jobs", "dead"):
+            site.admin("topic", "create", topic, "-p", 1)
+        site.admin(*LETTERS, "share.auto.offset.reset=earliest")
+        site.admin("produce", "jobs", "-m", "job")
+        worker = Worker(site.log_in())
+        assert worker.take() and not worker.acknowledge((0, 0, REJECT))
+        until(lambda: "JOBS" in site.admin(*redrive), "the letter is written")
+        assert not errors(worker.heartbeat(member_epoch=-1))
+
+        site.create_user("operator")
+        site.allow("operator", "describe,describe-configs", "--group=workers")
+        site.allow("operator", "read", "--topic=dead", "--group=workers.redrive")
+        assert 'topic "jobs"' in as_operator(site, *redrive, "--execute", code=1)
+        site.allow("operator", "write", "--topic=jobs")
+        assert "Sent these jobs back" in as_operator(site, *redrive, "--execute")

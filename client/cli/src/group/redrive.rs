@@ -208,9 +208,28 @@ struct Redrive {
     /// One for each of [`CODECS`]; none in a dry run.
     producers: Vec<ProducerHandle>,
     progress_group: String,
+    checked_topics: BTreeSet<String>,
 }
 
 impl Redrive {
+    /// Fails on a letter from a topic that this user may not see. The broker leaves such a topic out of the
+    /// group's partitions, so its letters would be skipped like those of a deleted one.
+    async fn check_origins(&mut self, letters: &[FetchedRecord]) -> Result<(), CommandError> {
+        let own = letters
+            .iter()
+            .filter(|it| header(it, "group") == Some(&self.sorter.group));
+        for origin in own.filter_map(origin_of) {
+            if !self.sorter.partitions.contains(&origin)
+                && self.checked_topics.insert(origin.topic.clone())
+                && let Err(error) = self.client.topic_partitions(&origin.topic).await
+                && error.code() == Some(ErrorCode::TopicAuthorizationFailed)
+            {
+                return Err(error.into());
+            }
+        }
+        Ok(())
+    }
+
     /// Sends the jobs of the letters before `end`, and commits them.
     async fn send(
         &mut self,
@@ -218,6 +237,8 @@ impl Redrive {
         fetched: &Fetched,
         end: i64,
     ) -> Result<(), CommandError> {
+        self.check_origins(&fetched.records).await?;
+
         let (mut deliveries, mut next) = (Vec::new(), None);
         for letter in fetched.records.iter().take_while(|it| it.offset < end) {
             if self.sorter.sent() == self.jobs_max {
@@ -339,6 +360,7 @@ pub(super) async fn run(arguments: RedriveArguments) -> Result<(), CommandError>
         jobs_max: arguments.max_records.unwrap_or(u64::MAX),
         producers: Vec::from_iter(codecs.map(|it| start_producer(&client, it))),
         progress_group,
+        checked_topics: BTreeSet::new(),
         client,
     };
     for (at, end) in ends {
