@@ -86,7 +86,7 @@ impl Replicas {
                 // It also removes a directory.
                 Action::Close { .. } => 2,
                 // The same turn serves the replicas that the other nodes have just opened.
-                Action::Open if cx.core.replicator.is_some() => 2,
+                Action::Open if cx.core.replicator.is_some() => 4,
                 Action::Open | Action::Configure => 1,
             };
             let count = job.partitions.len().min(room.div_ceil(cost));
