@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use highwater_base::limits::TOPIC_NAME_BYTES_MAX;
 use highwater_base::mutants::mutant;
 use highwater_base::{Timestamp, TopicId};
 use highwater_wire::error::DecodeError;
@@ -26,8 +27,6 @@ use crate::turn::Turn;
 
 /// A group remembers no further names.
 const NAMES_MAX: usize = 256;
-/// No topic can have a longer name.
-const NAME_BYTES_MAX: usize = 249;
 
 /// The value of a name's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +88,7 @@ impl Group {
 
     /// The record of a name, with the writes under way.
     fn recall(&self, name: &str) -> Option<Remembered> {
-        let key = (name.len() <= NAME_BYTES_MAX).then(|| self.name_key(name))?;
+        let key = (name.len() <= TOPIC_NAME_BYTES_MAX).then(|| self.name_key(name))?;
         Remembered::decode(self.consumer_records.get(&key[..])?.latest()?).ok()
     }
 
@@ -115,7 +114,10 @@ impl Group {
         batch: &mut Records,
     ) {
         let (mut stored, mut added) = (None, 0);
-        for name in names.into_iter().filter(|it| it.len() <= NAME_BYTES_MAX) {
+        for name in names
+            .into_iter()
+            .filter(|it| it.len() <= TOPIC_NAME_BYTES_MAX)
+        {
             let known = self.recall(name);
             if known.is_some_and(|it| !it.is_outdated(turn.topics, name)) {
                 continue;
