@@ -74,6 +74,12 @@ def test_a_missing_bucket_is_a_fault(args, path):
         wait_until_cleared(node)
 
 
+def test_the_first_tiered_topic_is_ok_at_once(args, path):
+    with running(args, path / "data", sets=tiered_topics.settings(path)) as node:
+        command(node, "topic", "create", "first", *tiered_topics.TIERED)
+        assert [it["health"] for it in document(node, "topic", "list")] == ["ok"]
+
+
 def test_a_topic_that_a_full_list_leaves_out_is_not_ok(args, path):
     def healths():
         return {it["health"] for it in document(node, "topic", "list")}

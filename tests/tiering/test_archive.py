@@ -194,6 +194,8 @@ def test_a_backup_keeps_records_that_the_bucket_has_dropped(args: Namespace, pat
         assert read(copy) == LINES
         status = commands.run(args.binary, "cluster", "status", address=copy.address)
         assert "wait for their bucket: 2" in status.stdout, status
+        listing = commands.run(args.binary, "topic", "list", address=copy.address)
+        assert "wait for their bucket: 2. Topics: jobs, table." in listing.stderr, listing
         command(copy, "topic", "delete-records", "jobs", "--before=400", "--yes")
         put(copy, "next")
         assert read(copy) == [*LINES[100:], "next"]

@@ -234,7 +234,7 @@ mod tests {
         DescribedBroker {
             id,
             host: "h".to_owned(),
-            port: 9092,
+            port: 9090 + id,
             rack: None,
             fenced,
             gone_since_ms: fenced.then_some(1_797_942_000_000),
@@ -280,5 +280,20 @@ mod tests {
         assert!(all.contains(catches_up), "{all}");
         let second = replicas.shares[&2];
         assert_eq!((second.leads, second.replicas, second.missing), (0, 4, 3));
+    }
+
+    #[test]
+    fn two_nodes_that_are_up_cannot_share_an_address() {
+        let mut cluster = ClusterDescription {
+            cluster_id: "c".to_owned(),
+            controller_id: Some(1),
+            brokers: vec![broker(1, false), broker(2, false)],
+        };
+        cluster.brokers[1].port = cluster.brokers[0].port;
+        let shared = "Nodes 1 and 2 both advertise h:9091";
+        assert!(findings(&cluster, &Replicas::default()).contains(shared));
+
+        cluster.brokers[1].fenced = true;
+        assert!(!findings(&cluster, &Replicas::default()).contains(shared));
     }
 }

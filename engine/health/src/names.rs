@@ -14,6 +14,7 @@ pub const INTERNAL_REPLICAS: &str = "internal-topics-under-replicated";
 pub const NODE_REJECTED: &str = "node-rejected";
 pub const VOTER_NEVER_JOINED: &str = "voter-never-joined";
 pub const DISK_FULL: &str = "disk-full";
+pub const BUCKET_READ_ONLY: &str = "bucket-read-only";
 pub const SETTINGS_DIFFER: &str = "settings-differ";
 pub const MODE_CONFLICT: &str = "authorization-mode-conflict";
 pub const ELECTION_IN_DOUBT: &str = "election-in-doubt";

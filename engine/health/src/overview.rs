@@ -1,5 +1,7 @@
 //! The conditions that follow from the metadata: the controller, the nodes and the partitions.
 
+use std::collections::BTreeMap;
+
 use crate::Severity::{Critical, Warning};
 use crate::condition::some_of;
 use crate::{Condition, names};
@@ -67,6 +69,22 @@ impl NodeOverview {
 }
 
 impl Overview {
+    fn shared_addresses(&self) -> impl Iterator<Item = Condition> {
+        let mut first_at = BTreeMap::new();
+        let up = self.nodes.iter().filter(|node| !node.is_down);
+        up.filter_map(move |node| {
+            let first = *first_at.entry(&node.address).or_insert(node.id);
+            (first != node.id).then(|| {
+                let cause = format!(
+                    "Nodes {first} and {} both advertise {}, so clients cannot reach both.",
+                    node.id, node.address
+                );
+                let remedy = "Give each its own `listen` or `advertised`.";
+                Condition::new("address-shared", Critical, cause, remedy)
+            })
+        })
+    }
+
     #[must_use]
     pub fn conditions(&self) -> Vec<Condition> {
         let mut found = Vec::new();
@@ -82,6 +100,7 @@ impl Overview {
         // Without a controller nothing says which replicas are in sync.
         let nodes = (self.nodes.iter()).filter(|it| it.is_down || self.has_controller);
         found.extend(nodes.filter_map(NodeOverview::condition));
+        found.extend(self.shared_addresses());
 
         if self.unavailable.count > 0 {
             found.push(Condition::new(

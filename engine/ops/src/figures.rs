@@ -444,6 +444,9 @@ pub struct TopicFigures {
     /// Led partitions whose last request to the bucket has failed.
     #[serde(skip)]
     pub tier_failing: u64,
+    /// Those of them that take no records.
+    #[serde(skip)]
+    pub tier_blocked: u64,
 }
 
 impl TopicFigures {
@@ -457,6 +460,7 @@ impl TopicFigures {
         self.records_out += other.records_out;
         self.bytes_out += other.bytes_out;
         self.tier_failing += other.tier_failing;
+        self.tier_blocked += other.tier_blocked;
         self.transactions.add(&other.transactions);
         if let Some(compaction) = &other.compaction {
             self.compaction.get_or_insert_default().add(compaction);

@@ -1,4 +1,4 @@
-//! Compares the nodes' addresses for `highwater cluster status`.
+//! Checks the addresses of the nodes and of the voters for `highwater cluster status`.
 
 use std::time::Duration;
 
@@ -17,17 +17,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn findings(client: &Client, cluster: &ClusterDescription) -> Vec<Condition> {
     let up = Vec::from_iter(cluster.brokers.iter().filter(|it| !it.fenced).cloned());
     let mut findings = Vec::new();
-    for (at, node) in up.iter().enumerate() {
-        let is_same = |it: &&DescribedBroker| (&it.host, it.port) == (&node.host, node.port);
-        findings.extend(up[..at].iter().find(is_same).map(|first| {
-            let cause = format!(
-                "Nodes {} and {} both advertise {}:{}, so clients cannot reach both.",
-                first.id, node.id, node.host, node.port
-            );
-            let remedy = "Give each its own `listen` or `advertised`.";
-            Condition::new("address-shared", Critical, cause, remedy)
-        }));
-    }
     // Other brokers may not know the request.
     let voters = timeout(TIMEOUT, client.call(Target::Any, &DescribeVoters)).await;
     for (id, host, port) in voters.ok().and_then(Result::ok).unwrap_or_default() {

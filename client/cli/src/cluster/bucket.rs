@@ -1,61 +1,22 @@
-//! What `cluster status` reports of tiered storage.
+//! Lets a node check the bucket's owner for `highwater cluster status`.
 
 use std::time::Duration;
 
-use highwater_client::calls::{
-    Call, ClusterDescription, InspectBucket, ListHeldPartitions, Target,
-};
+use highwater_client::calls::{InspectBucket, Target};
 use highwater_client::driver::on_tokio::Client;
-use highwater_health::{Condition, Severity};
+use highwater_health::{Condition, Severity, names};
 
-use crate::confirmation::some_of;
-
-/// The status is shown without a node's part when that takes longer.
+/// The status is shown without this part when it takes longer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-async fn ask<C: Call>(client: &Client, target: Target, call: C) -> Option<C::Answer> {
-    tokio::time::timeout(TIMEOUT, client.call(target, &call))
-        .await
-        .ok()?
-        .ok()
-}
-
-pub(super) async fn findings(client: &Client, cluster: &ClusterDescription) -> Vec<Condition> {
-    let mut findings = Vec::new();
+/// The nodes report this condition too, but only after the controller has noticed, and without the reason.
+pub(super) async fn finding(client: &Client) -> Option<Condition> {
+    let call = client.call(Target::Any, &InspectBucket { probes: false });
     // Other brokers, and clusters without a bucket, return an error.
-    if let Some(state) = ask(client, Target::Any, InspectBucket { probes: false }).await
-        && let Some(reason) = state.read_only_reason
-    {
-        let cause = format!("Nothing is uploaded to {}: {reason}.", state.url);
-        findings.push(Condition::new(
-            "bucket-read-only",
-            Severity::Warning,
-            cause,
-            "",
-        ));
-    }
+    let state = tokio::time::timeout(TIMEOUT, call).await.ok()?.ok()?;
 
-    let mut held = Vec::new();
-    for node in cluster.brokers.iter().filter(|node| !node.fenced) {
-        let found = ask(client, Target::Broker(node.id), ListHeldPartitions).await;
-        held.extend(
-            found
-                .iter()
-                .flatten()
-                .map(|(topic, index)| format!("{topic}-{index}")),
-        );
-    }
-    if !held.is_empty() {
-        findings.push(Condition::new(
-            "partitions-held",
-            Severity::Critical,
-            format!(
-                "Partitions that wait for their bucket: {} ({}).",
-                held.len(),
-                some_of(&held)
-            ),
-            "`highwater topic describe` has the reason.",
-        ));
-    }
-    findings
+    let reason = state.read_only_reason?;
+    let cause = format!("Nothing is uploaded to {}: {reason}.", state.url);
+    let name = names::BUCKET_READ_ONLY;
+    Some(Condition::new(name, Severity::Warning, cause, ""))
 }

@@ -211,7 +211,7 @@ async fn add_own_checks(
             .flat_map(|it| absences(cluster, metadata, it)),
     );
     verdict.add(super::disks::findings(client, cluster, balancer).await);
-    verdict.add(super::bucket::findings(client, cluster).await);
+    verdict.add(super::bucket::finding(client).await);
     let conflict = mode_conflict(client).await;
     verdict.add(conflict.map(|text| Condition::new(names::MODE_CONFLICT, Notice, text, "")));
 }

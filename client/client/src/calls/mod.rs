@@ -88,7 +88,7 @@ pub use share_groups::{
     ShareHeartbeat,
 };
 pub use streams_groups::DescribeStreamsGroup;
-pub use tiers::{DescribeTiers, ListHeldPartitions, TierState};
+pub use tiers::{DescribeTiers, TierState};
 pub use topics::{CreatePartitions, CreateTopic, CreatedTopic, DeleteTopic};
 pub use transaction_admin::{
     AbortInPartition, ActiveProducer, DescribeProducers, DescribeTransaction, DescribedTransaction,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use highwater_wire::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use highwater_wire::{ApiKey, EncodeError};
 
 use super::{AnswerError, Call, DescribeLogDirs};
@@ -63,34 +62,5 @@ impl Call for DescribeTiers {
             ))
         });
         Ok(states.collect())
-    }
-}
-
-/// The partitions that a broker leads, and that a problem with their bucket keeps from serving clients.
-#[derive(Clone, Copy, Debug)]
-pub struct ListHeldPartitions;
-
-impl Call for ListHeldPartitions {
-    const API: ApiKey = ApiKey::DescribeLogDirs;
-
-    type Answer = Vec<(String, i32)>;
-
-    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        DescribeLogDirsRequest { topics: None }.encode(version, out)
-    }
-
-    fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
-        let response = DescribeLogDirsResponse::parse(version, body)?;
-        crate::ClientError::check("log directories", response.error_code, None)?;
-
-        let mut held = Vec::new();
-        for topic in response.results.iter().flat_map(|it| it.topics.iter()) {
-            for row in topic.partitions.iter() {
-                if row.tier.iter().any(|it| it.is_held && it.problem.is_some()) {
-                    held.push((topic.name.to_owned(), row.partition_index));
-                }
-            }
-        }
-        Ok(held)
     }
 }

@@ -221,6 +221,7 @@ impl BucketHost {
             lag_bytes: sums.lag_bytes,
             lag_ms: sums.lag_ms,
             failing_partitions: sums.failing_partitions,
+            blocked_partitions: sums.blocked_partitions,
             uploaded_bytes: totals.uploaded_bytes,
             downloaded_bytes: totals.downloaded_bytes,
             served_bytes: totals.served_bytes,

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use highwater_balancer::Disk;
 use highwater_base::{Now, Offset};
 use highwater_health::NAMES_MAX;
+use highwater_meta::image::archive::ReadOnly;
 use highwater_ops::figures::tier::CoreTier;
 use highwater_ops::figures::{
     ClientSoftware, ClosedConnections, ConnectionFigures, CoreFigures, PartitionFigures,
@@ -243,11 +244,20 @@ impl Shard {
         let (image, node) = (&self.core.image, self.owners.metadata.node.as_ref());
         let catalog_fails = node.is_some_and(|it| it.publisher.problem.is_some())
             || image.tiers.phase == highwater_meta::image::tiers::Phase::Restoring;
-        let named = if catalog_fails { NAMES_MAX } else { 0 };
+        let read_only = image.tiers.archive.standing.read_only;
+        // A claim that is under way ends by itself, or makes the catalog fail.
+        let is_read_only = matches!(read_only, Some(ReadOnly::Recovered | ReadOnly::Mismatch))
+            && !image.tiers.live.is_empty();
+        let named = if catalog_fails || is_read_only {
+            NAMES_MAX
+        } else {
+            0
+        };
         let tiered = image.tiers.live.keys().filter_map(|id| image.topic(*id));
 
         CoreTier {
             catalog_fails,
+            is_read_only,
             cut_off_topics: tiered.take(named).map(|it| it.name.to_string()).collect(),
             checkpoint: self.owners.checkpoints.figures(now),
             holds: totals.holds,
@@ -293,6 +303,7 @@ impl Shard {
             bytes_out: meter.bytes_out,
             compaction: compaction.map(Into::into),
             transactions: transaction_figures(&self.core, now, log),
+            tier_blocked: tier.as_ref().map_or(0, |it| u64::from(it.is_blocked())),
             tier_failing: tier.map_or(0, |it| u64::from(it.problem.is_some())),
         }
     }

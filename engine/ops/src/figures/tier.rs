@@ -38,8 +38,12 @@ pub struct CoreTier {
     pub lag_bytes: u64,
     pub lag_ms: u64,
     pub failing_partitions: u64,
+    /// The failing ones that take no records.
+    pub blocked_partitions: u64,
     pub catalog_fails: bool,
-    /// While the catalog fails: some tiered topics, whichever nodes lead them.
+    /// The cluster has tiered topics, but may not write to its bucket.
+    pub is_read_only: bool,
+    /// While the catalog fails or the bucket is read-only: some tiered topics, whichever nodes lead them.
     #[serde(skip)]
     pub cut_off_topics: Vec<String>,
     pub errors: u64,

@@ -1,6 +1,7 @@
 //! The rules about the copies outside the cluster: the bucket and mirrors.
 
 use highwater_health::Severity::{Critical, Notice, Warning};
+use highwater_health::names;
 
 use super::{Evidence, Finding, Rule, counted, listed, rule, some_names, when};
 use crate::node::MirrorFigures;
@@ -42,6 +43,32 @@ pub(super) const RULES: &[Rule] = &[
             }
             let named = it.of_topics(cause, |topic| topic.tier_failing > 0);
             named.or(when(it.sum(|core| core.tier.failing_partitions) > 0, cause))
+        },
+    ),
+    rule(
+        "partitions-held",
+        Critical,
+        "`highwater topic describe` has the reason.",
+        |it| {
+            let count = it.sum(|core| core.tier.blocked_partitions);
+            let found = counted("Partitions that wait for their bucket", count)?;
+            it.of_topics(&found.cause, |topic| topic.tier_blocked > 0)
+                .or(Some(found))
+        },
+    ),
+    rule(
+        names::BUCKET_READ_ONLY,
+        Warning,
+        "`highwater cluster status` has the reason, and `highwater tier claim` takes the bucket over.",
+        |it| {
+            let core = it.now.cores.iter().find(|core| core.tier.is_read_only)?;
+            Some(Finding {
+                topics: some_names(core.tier.cut_off_topics.iter().map(String::as_str)),
+                ..when(
+                    true,
+                    "The cluster may not write to its bucket, so nothing is uploaded.",
+                )?
+            })
         },
     ),
     rule(

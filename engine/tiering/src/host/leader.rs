@@ -36,6 +36,8 @@ use crate::owner::Renewal;
 
 pub use self::opening::Found;
 
+/// The time that the controller gets to claim the bucket, before a leader reports a problem.
+const CLAIM_MS: u64 = 5000;
 /// Objects of one partition that are uploaded and not committed.
 const UNCOMMITTED_MAX: usize = 32;
 const BACKOFF_DOUBLINGS_MAX: u32 = 4;
@@ -87,6 +89,8 @@ pub(super) struct Leader {
     pub problem: Option<String>,
     /// Since when records wait for their upload, at most.
     pub behind_since_ns: Option<u64>,
+    /// When the controller should have claimed the bucket. `None` once it has.
+    claim_due_ns: Option<u64>,
     /// The uploaded records that `tier accept-loss` would drop.
     pub conflicting: u64,
     /// What it serves instead of the head's span, and as of which moment.
@@ -136,6 +140,7 @@ impl Leader {
             safe_end: 0,
             problem: None,
             behind_since_ns: None,
+            claim_due_ns: None,
             conflicting: 0,
             view: None,
             coverage: Coverage::Unknown,
@@ -254,8 +259,17 @@ impl Leader {
         self.flush_ns = now.plus_ms(config.interval_ms + config.interval_ms / 10 + config.check_ms);
     }
 
+    /// Whether the bucket has no owner for longer than the first tiered topic usually waits for one.
+    pub fn lacks_claim(&self, now: Now) -> bool {
+        self.settings.owner.is_none() && self.claim_due_ns.is_some_and(|at_ns| now.reached(at_ns))
+    }
+
     /// Follows the clock and the log, and applies retention to the local log.
     pub fn check(&mut self, cx: &mut Context<'_>) {
+        let awaits_claim = self.settings.owner.is_none() && !self.settings.is_attached();
+        self.claim_due_ns =
+            awaits_claim.then(|| self.claim_due_ns.unwrap_or(cx.now.plus_ms(CLAIM_MS)));
+
         let log = self.session.log;
         let end = self.uploadable_end(cx.store);
         let is_behind = self.settings.copies && self.pending_from(cx.store).0 < end;

@@ -27,6 +27,13 @@ pub struct Status {
     pub is_attached: bool,
 }
 
+impl Status {
+    /// Whether a problem keeps the partition held. Without one, a hold ends within seconds.
+    pub fn is_blocked(&self) -> bool {
+        self.is_held && self.problem.is_some()
+    }
+}
+
 /// The counters and the memory of one core.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Totals {
@@ -46,6 +53,8 @@ pub struct Sums {
     /// The longest lag.
     pub lag_ms: u64,
     pub failing_partitions: u64,
+    /// The failing ones that take no records.
+    pub blocked_partitions: u64,
 }
 
 impl Sums {
@@ -55,6 +64,7 @@ impl Sums {
             bucket_bytes: self.bucket_bytes + status.bucket_bytes,
             lag_bytes: self.lag_bytes + status.lag_bytes,
             lag_ms: self.lag_ms.max(status.lag_ms),
+            blocked_partitions: self.blocked_partitions + u64::from(status.is_blocked()),
             failing_partitions: self.failing_partitions + status.problem.map_or(0, |_| 1),
         }
     }
@@ -107,7 +117,7 @@ impl Tiering {
                 self.cache.now.monotonic_ns.saturating_sub(it) / 1_000_000
             }),
             problem: leader.problem.clone().or_else(|| {
-                (leader.settings.owner.is_none() && !leader.settings.is_attached()).then(|| {
+                leader.lacks_claim(self.cache.now).then(|| {
                     "the controller has not claimed the bucket yet; its log has the reason"
                         .to_owned()
                 })
