@@ -3,11 +3,15 @@
 //! The offsets of another group record how far the letters have been sent back. They are committed after
 //! the jobs are acknowledged, so an interrupted run can repeat some jobs but loses none.
 
+mod progress;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use highwater_client::calls::{DescribeGroupConfigs, FetchShareOffsets, OffsetSpec, Target};
-use highwater_client::consumer::{ConsumerSettings, Fetched, Start};
+use highwater_client::calls::{
+    DescribeGroupConfigs, FetchShareOffsets, OffsetFetch, OffsetSpec, Target,
+};
+use highwater_client::consumer::{ConsumerSettings, Start};
 use highwater_client::driver::DeliveryFuture;
 use highwater_client::driver::on_tokio::{Client, ConsumerHandle, ProducerHandle};
 use highwater_client::group::TopicPartition;
@@ -16,6 +20,7 @@ use highwater_client::record::FetchedRecord;
 use highwater_client::{ClientError, Codec, ErrorCode, RecordToSend};
 use serde_json::json;
 
+use self::progress::Progress;
 use super::describe::{described, ends_of};
 use super::{queue, reset};
 use crate::CommandError;
@@ -47,6 +52,9 @@ pub struct RedriveArguments {
     /// Send at most so many jobs.
     #[arg(short = 'n', long, value_name = "COUNT")]
     max_records: Option<u64>,
+    /// Let no later run try the letters that this one skips.
+    #[arg(long)]
+    forget_skipped: bool,
     #[command(flatten)]
     execution: Execution,
 }
@@ -61,6 +69,8 @@ struct Tally {
     /// letter.
     without_origin: Skipped,
     too_large: Skipped,
+    /// The letters before which it has stopped, because it could not have recorded another skipped one.
+    stopped: Skipped,
 }
 
 /// The letters that a run has skipped for one reason.
@@ -76,6 +86,15 @@ impl Skipped {
         self.count += 1;
         self.first.get_or_insert((at.partition, letter.offset));
     }
+}
+
+/// What a run does with a letter.
+enum Sorting {
+    Send(TopicPartition),
+    /// A later run may be able to send its job.
+    Skip,
+    /// It is another group's, or has no job.
+    Ignore,
 }
 
 /// Decides which letters have a job to send back.
@@ -142,10 +161,9 @@ async fn send_alone(
 }
 
 impl Sorter {
-    /// Where the job of a letter goes, if anywhere.
-    fn sort(&mut self, at: &TopicPartition, letter: &FetchedRecord) -> Option<TopicPartition> {
+    fn sort(&mut self, at: &TopicPartition, letter: &FetchedRecord) -> Sorting {
         if header(letter, "group") != Some(&self.group) {
-            return None;
+            return Sorting::Ignore;
         }
         // Earlier releases add no header to a letter without its record.
         let is_bare = letter.key.is_none()
@@ -156,15 +174,15 @@ impl Sorter {
                 .all(|(key, _)| key.starts_with(PREFIX));
         if is_bare || header(letter, "record.missing").is_some() {
             self.tally.without_record.add(at, letter);
-            return None;
+            return Sorting::Ignore;
         }
         let Some(origin) = origin_of(letter).filter(|it| self.partitions.contains(it)) else {
             self.tally.without_origin.add(at, letter);
-            return None;
+            return Sorting::Skip;
         };
 
         *self.tally.sent.entry(origin.topic.clone()).or_default() += 1;
-        Some(origin)
+        Sorting::Send(origin)
     }
 
     /// The job of a sorted letter could not be sent.
@@ -205,6 +223,7 @@ struct Redrive {
     client: Client,
     sorter: Sorter,
     jobs_max: u64,
+    forgets_skipped: bool,
     /// One for each of [`CODECS`]; none in a dry run.
     producers: Vec<ProducerHandle>,
     progress_group: String,
@@ -230,23 +249,42 @@ impl Redrive {
         Ok(())
     }
 
-    /// Sends the jobs of the letters before `end`, and commits them.
+    async fn commit(&self, at: &TopicPartition, progress: &Progress) -> Result<(), CommandError> {
+        if self.producers.is_empty() {
+            return Ok(());
+        }
+        let offsets = vec![(at.clone(), progress.to_commit())];
+        reset::commit_with_metadata(&self.client, &self.progress_group, offsets).await
+    }
+
+    fn skip(&self, progress: &mut Progress, letter: &FetchedRecord) {
+        match self.forgets_skipped {
+            true => progress.finish(letter.offset),
+            false => progress.skip(letter.offset),
+        }
+    }
+
+    /// Sends the jobs of some pending letters, and commits them.
     async fn send(
         &mut self,
         at: &TopicPartition,
-        fetched: &Fetched,
-        end: i64,
+        letters: &[FetchedRecord],
+        progress: &mut Progress,
     ) -> Result<(), CommandError> {
-        self.check_origins(&fetched.records).await?;
+        self.check_origins(letters).await?;
 
-        let (mut deliveries, mut next) = (Vec::new(), None);
-        for letter in fetched.records.iter().take_while(|it| it.offset < end) {
+        let mut deliveries = Vec::new();
+        for letter in letters {
             if self.sorter.sent() == self.jobs_max {
                 break;
             }
-            next = Some(letter.offset + 1);
-            if let Some((to, producer)) = self.sorter.sort(at, letter).zip(self.producers.first()) {
-                deliveries.push((send_job(producer, letter, &to).await?, letter, to));
+            progress.finish(letter.offset);
+            match (self.sorter.sort(at, letter), self.producers.first()) {
+                (Sorting::Send(to), Some(producer)) => {
+                    deliveries.push((send_job(producer, letter, &to).await?, letter, to));
+                }
+                (Sorting::Skip, _) => self.skip(progress, letter),
+                (Sorting::Send(_) | Sorting::Ignore, _) => {}
             }
         }
 
@@ -259,36 +297,25 @@ impl Redrive {
         for (letter, to) in rejected {
             if !send_alone(&self.producers, letter, &to).await? {
                 self.sorter.note_too_large(at, letter, to.topic);
+                self.skip(progress, letter);
             }
         }
-
-        if let Some(next) = next.filter(|_| !self.producers.is_empty()) {
-            reset::commit(
-                &self.client,
-                &self.progress_group,
-                &[(at.clone(), next)].into(),
-            )
-            .await?;
-        }
-        Ok(())
+        self.commit(at, progress).await
     }
 
     /// Letters from `end` on stay: they may be of jobs that this run has sent, and that have failed again.
     async fn partition(
         &mut self,
         at: &TopicPartition,
-        from: Option<i64>,
+        mut progress: Progress,
         end: i64,
     ) -> Result<(), CommandError> {
-        // An offset beyond the end is that of a former topic with this name.
-        let start = from
-            .filter(|it| *it <= end)
-            .map_or(Start::At(OffsetSpec::Beginning), Start::Offset);
         let settings = ConsumerSettings {
             out_of_range: Some(OffsetSpec::Beginning),
             max_wait_ms: 0,
             ..ConsumerSettings::default()
         };
+        let start = Start::Offset(progress.first());
         let consumer =
             ConsumerHandle::start(&self.client, settings, &at.topic, &[at.partition], start)
                 .await?;
@@ -296,12 +323,22 @@ impl Redrive {
         while self.sorter.sent() < self.jobs_max
             && let Some(fetched) = consumer.next_before_end().await?
         {
-            self.send(at, &fetched, end).await?;
-            if fetched
-                .records
-                .last()
-                .is_some_and(|it| it.offset + 1 >= end)
-            {
+            let mut letters = fetched.records;
+            let is_last = letters.last().is_some_and(|it| it.offset + 1 >= end);
+            letters.retain(|it| it.offset < end && progress.is_pending(it.offset));
+
+            // Any letter may have to be skipped, so a step takes no more than its commit could list.
+            let mut rest = &letters[..];
+            while let Some(first) = rest.first().filter(|_| self.sorter.sent() < self.jobs_max) {
+                let room = progress.room_at(first.offset, self.forgets_skipped);
+                if room == 0 {
+                    self.sorter.tally.stopped.add(at, first);
+                    return Ok(());
+                }
+                let step = rest.split_off(..room.min(rest.len())).unwrap_or_default();
+                self.send(at, step, &mut progress).await?;
+            }
+            if is_last {
                 break;
             }
         }
@@ -332,24 +369,22 @@ pub(super) async fn run(arguments: RedriveArguments) -> Result<(), CommandError>
         .collect();
 
     let progress_group = format!("{group}.redrive");
-    let done = reset::committed(&client, &progress_group).await?;
+    let call = OffsetFetch {
+        group: progress_group.clone(),
+        partitions: None,
+        require_stable: false,
+    };
+    let done = client.call_coordinator(&progress_group, &call).await?;
     let sources = BTreeSet::from([letters_topic.clone()]);
     let ends = ends_of(&client, &sources, OffsetSpec::End).await?;
-    if ends.len() < client.topic_partitions(&letters_topic).await? as usize {
+    let starts = ends_of(&client, &sources, OffsetSpec::Beginning).await?;
+    if ends.len().min(starts.len()) < client.topic_partitions(&letters_topic).await? as usize {
         return Err(CommandError::Failed(format!(
             "some partitions of {letters_topic} have no leader; see `highwater cluster status`"
         )));
     }
 
     let executes = arguments.execution.is_wanted();
-    if executes {
-        // A missing right to record the progress must show before any job is sent.
-        let first = ends_of(&client, &sources, OffsetSpec::Beginning).await?;
-        let known = first
-            .into_iter()
-            .map(|(at, start)| (at.clone(), *done.get(&at).unwrap_or(&start)));
-        reset::commit(&client, &progress_group, &known.collect()).await?;
-    }
     let codecs = CODECS.into_iter().filter(|_| executes);
     let mut redrive = Redrive {
         sorter: Sorter {
@@ -358,25 +393,39 @@ pub(super) async fn run(arguments: RedriveArguments) -> Result<(), CommandError>
             tally: Tally::default(),
         },
         jobs_max: arguments.max_records.unwrap_or(u64::MAX),
+        forgets_skipped: arguments.forget_skipped,
         producers: Vec::from_iter(codecs.map(|it| start_producer(&client, it))),
         progress_group,
         checked_topics: BTreeSet::new(),
         client,
     };
-    for (at, end) in ends {
-        redrive.partition(&at, done.get(&at).copied(), end).await?;
+    for ((at, end), start) in ends.into_iter().zip(starts.into_values()) {
+        let progress = Progress::of(done.get(&at), start, end);
+        // A missing right to record the progress must show before any job is sent.
+        redrive.commit(&at, &progress).await?;
+        redrive.partition(&at, progress, end).await?;
     }
 
     let tally = &redrive.sorter.tally;
     show(&arguments, &letters_topic, tally)?;
-    match tally.too_large.count {
-        0 => Ok(()),
-        count => Err(CommandError::Failed(format!(
-            "{} did not fit; raise max.message.bytes, and move the group {group}.redrive back with \
-             `highwater group reset-offsets`",
+    result_of(tally, &letters_topic)
+}
+
+fn result_of(tally: &Tally, letters_topic: &str) -> Result<(), CommandError> {
+    let problem = match (tally.stopped.first, tally.too_large.count) {
+        (Some((partition, offset)), _) => format!(
+            "stopped at offset {offset} of {letters_topic}-{partition}, because too many letters before it \
+             are skipped; remove the cause"
+        ),
+        (None, 0) => return Ok(()),
+        (None, count) => format!(
+            "{} did not fit; raise max.message.bytes",
             counted(count, "job")
-        ))),
-    }
+        ),
+    };
+    Err(CommandError::Failed(format!(
+        "{problem} and run this again, or give the skipped letters up with --forget-skipped"
+    )))
 }
 
 fn show(

@@ -240,14 +240,21 @@ pub(super) async fn commit(
     offsets: &Offsets,
 ) -> Result<(), CommandError> {
     let offsets = offsets.iter();
+    let offsets = offsets.map(|(at, offset)| (at.clone(), CommittedOffset::at(*offset)));
+    commit_with_metadata(client, group, offsets.collect()).await
+}
+
+pub(super) async fn commit_with_metadata(
+    client: &Client,
+    group: &str,
+    offsets: Vec<(TopicPartition, CommittedOffset)>,
+) -> Result<(), CommandError> {
     let call = OffsetCommit {
         group: group.to_string(),
         generation: GENERATION_NONE,
         member_id: String::new(),
         instance_id: None,
-        offsets: offsets
-            .map(|(at, offset)| (at.clone(), CommittedOffset::at(*offset)))
-            .collect(),
+        offsets: offsets.into_iter().collect(),
     };
     for (_, result) in client.call_coordinator(group, &call).await? {
         result?;
