@@ -286,7 +286,9 @@ def test_redrive_sends_each_letter_of_the_group_once(args):
         assert redrive("-n", 1, "--execute")["topics"] == [{"topic": "jobs", "jobs": 1}]
         rest = redrive("--execute")
         assert (rest["topics"], rest["without_origin"]) == ([{"topic": "jobs", "jobs": 2}], 1)
-        assert not redrive("--execute")["topics"] and not records(broker, "other")
+        assert redrive("--execute", "--forget-skipped")["without_origin"] == 1
+        last = redrive("--execute")
+        assert (last["topics"], last["without_origin"], records(broker, "other")) == ([], 0, [])
 
         jobs = [(it["key"], it["value"], it["headers"]) for it in records(broker, "jobs")]
         assert jobs[3:] == jobs[:3]
@@ -304,9 +306,28 @@ def test_redrive_goes_on_after_a_job_that_does_not_fit(args):
         command(broker, "config", "set", "jobs", "max.message.bytes=1000")
         said = command(broker, "group", "redrive", "workers", "--execute", code=1)
         assert "offset 0 of dead-0" in said
-        command(broker, "group", "redrive", "workers", "--execute")
+        command(broker, "group", "redrive", "workers", "--execute", code=1)
         assert Counter(it["value"].encode() for it in records(broker, "jobs")[3:]) == Counter(
             jobs[1:])
+
+        command(broker, "config", "unset", "jobs", "max.message.bytes")
+        for _ in range(2):
+            command(broker, "group", "redrive", "workers", "--execute")
+            assert [it["value"].encode() for it in records(broker, "jobs")[5:]] == jobs[:1]
+
+
+def test_jobs_pass_a_last_attempt_that_waits_for_a_long_job(args):
+    with running(args, sets=SETTINGS) as broker:
+        create(broker, 1, EARLIEST, "share.delivery.count.limit=2")
+        worker = Worker(broker.connect())
+        put(worker.connection, 0, b"long", b"failing")
+        assert take(worker, wait_ms=5000) == [(0, 0), (0, 1)]
+        finish(worker, [(0, 1)], RELEASE)
+
+        put(worker.connection, 0, b"short")
+        assert take(worker, wait_ms=5000) == [(0, 2)]
+        finish(worker, [(0, 0), (0, 2)])
+        assert take(worker, wait_ms=5000) == [(0, 1)]
 
 
 def test_kafkas_tools_set_what_only_kafka_has(args):

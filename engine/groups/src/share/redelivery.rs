@@ -19,6 +19,11 @@ impl Backoff {
     }
 }
 
+/// Whether this delivery of a record has to be alone. With a limit of 1, a first delivery is no suspect.
+pub(super) fn is_last_attempt(deliveries: i16, limit: i16) -> bool {
+    deliveries >= limit.max(2)
+}
+
 /// The records of one response, of all its partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Company {
@@ -27,6 +32,8 @@ pub struct Company {
     pub(super) records_max: Option<i64>,
     /// The worker holds nothing, here or elsewhere.
     pub allows_last_attempt: bool,
+    /// The records after a last attempt may join without it.
+    pub passes_last_attempts: bool,
     pub has_last_attempt: bool,
 }
 
@@ -45,15 +52,13 @@ impl Company {
         limit: i16,
         locks_max: i64,
     ) -> Result<i64, Halt> {
-        // With a limit of 1, a first delivery is no suspect.
-        let limit = limit.max(2);
-        let is_last = deliveries >= limit;
+        let is_last = is_last_attempt(deliveries, limit);
         if is_last && !(self.allows_last_attempt && self.records == 0) {
             return Err(Halt::LastAttempt);
         }
 
         let tolerated = (deliveries > 1).then(|| {
-            let left = f64::from((limit - deliveries).max(0)) / f64::from(limit - 1);
+            let left = f64::from((limit - deliveries).max(0)) / f64::from((limit - 1).max(1));
             (locks_max.max(1) as f64).powf(left).round() as i64
         });
         let records_max = self.records_max.into_iter().chain(tolerated).min();

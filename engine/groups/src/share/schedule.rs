@@ -9,7 +9,7 @@
 //! | nothing | goes on | waits until it wakes the session |
 //! | records that are being read | waits for them, unless it has others | the same |
 //! | records that do not fit | goes on | is ready for the next fetch |
-//! | a last attempt | takes nothing until the worker holds nothing, unless it renews locks | is ready |
+//! | a last attempt | waits until the worker holds nothing, or passes it ([`Drain`]) | is ready |
 //!
 //! A worker gets nothing beside a last attempt. In a cluster it has a session on every node, so a session
 //! takes the worker's *permit* from the coordinator first. The permit expires soon unless the session
@@ -118,6 +118,41 @@ enum Permit {
     },
 }
 
+/// The wait of a last attempt for a worker that still holds records.
+///
+/// The worker gets nothing meanwhile, or one that always holds something would never take it. But one long
+/// job must not stop the others, so a wait that fails is followed by a longer break, in which fetches pass
+/// last attempts. Each wait is twice as long as the one before, until one outlasts the worker's jobs.
+#[derive(Clone, Copy, Debug, Default)]
+struct Drain {
+    failures: u32,
+    /// When the present wait fails.
+    until_ns: Option<u64>,
+    /// When the break ends.
+    resumes_ns: u64,
+}
+
+impl Drain {
+    /// The break is so many times as long as the wait before it.
+    const BREAK_FACTOR: u64 = 3;
+
+    /// The end of the present wait, or `None` if that has just failed.
+    fn wait(&mut self, now: Now) -> Option<u64> {
+        let patience_ms = PATIENCE_MS << self.failures.min(16);
+        let until_ns = *self.until_ns.get_or_insert(now.plus_ms(patience_ms));
+        if !now.reached(until_ns) {
+            return Some(until_ns);
+        }
+
+        *self = Drain {
+            failures: self.failures + 1,
+            until_ns: None,
+            resumes_ns: now.plus_ms(Drain::BREAK_FACTOR * patience_ms),
+        };
+        None
+    }
+}
+
 #[derive(Debug, Default)]
 struct Fetch {
     demand: Demand,
@@ -131,6 +166,8 @@ struct Fetch {
     patience_ns: Option<u64>,
     /// The partition whose turn it is, and whose next record is a last attempt.
     last_attempt: Option<Address>,
+    /// The present visit passes last attempts.
+    is_passing: bool,
     is_denied: bool,
 }
 
@@ -145,6 +182,7 @@ pub struct Schedule {
     held: BTreeMap<Address, u64>,
     /// When the locks expire that it has renewed. It may keep such records for any time.
     renewed_until_ns: u64,
+    drain: Drain,
     /// Where it holds a last attempt.
     alone_in: Option<Address>,
     needs_permit: bool,
@@ -232,6 +270,7 @@ impl Schedule {
         }
         if self.held.is_empty() {
             self.renewed_until_ns = 0;
+            self.drain = Drain::default();
         }
     }
 
@@ -288,6 +327,7 @@ impl Schedule {
                 demand.bytes = demand.bytes.saturating_sub(bytes);
                 demand.company = company;
                 self.held.insert(partition, locked_until_ns);
+                self.drain.until_ns = None;
                 self.alone_in = company.has_last_attempt.then_some(partition);
                 Standing::Visited
             }
@@ -297,7 +337,7 @@ impl Schedule {
                 fetch.patience_ns.get_or_insert(now.plus_ms(PATIENCE_MS));
                 Standing::Waiting
             }
-            Finding::LastAttempt if is_empty => {
+            Finding::LastAttempt if is_empty && !fetch.is_passing => {
                 fetch.last_attempt = Some(partition);
                 Standing::Ready
             }
@@ -411,14 +451,12 @@ impl Schedule {
         }
         if let Some(partition) = fetch.last_attempt {
             self.held.retain(|_, until_ns| !now.reached(*until_ns));
-            if !self.held.is_empty() && !now.reached(self.renewed_until_ns) {
-                // The wait for a long job has no bound, so the other partitions go on.
-                fetch.last_attempt = None;
-                fetch.visited.push(partition);
-                self.set_standing(partition, Standing::Visited);
-                return self.step_fetch(now, fetch, is_hurried);
-            } else if let Some(until_ns) = self.held.values().max() {
-                return idle_until(*until_ns);
+            if let Some(&held_until_ns) = self.held.values().max() {
+                if !self.passes_last_attempts(now)
+                    && let Some(drain_until_ns) = self.drain.wait(now)
+                {
+                    return idle_until(held_until_ns.min(drain_until_ns));
+                }
             } else if fetch.is_denied {
                 return idle_until(u64::MAX);
             } else if self.needs_permit && self.permit == Permit::Absent {
@@ -435,19 +473,28 @@ impl Schedule {
         }
     }
 
+    /// The wait for a job whose lock the worker renews has no bound, so none begins.
+    fn passes_last_attempts(&self, now: Now) -> bool {
+        let until_ns = self.renewed_until_ns.max(self.drain.resumes_ns);
+        !now.reached(until_ns) && self.held.values().any(|at_ns| !now.reached(*at_ns))
+    }
+
     fn visit(&mut self, now: Now, fetch: &mut Fetch, partition: Address) -> SessionStep {
         self.set_standing(partition, Standing::Visited);
         let place = self.places.get_mut(&partition).expect("it was ready");
+        let is_new = std::mem::take(&mut place.is_new);
         fetch.is_visiting = true;
+        fetch.is_passing = self.passes_last_attempts(now);
 
         let mut demand = fetch.demand;
         let has_permit =
             !self.needs_permit || matches!(self.permit, Permit::Held { .. }) || mutant("Q17");
         demand.company.allows_last_attempt = self.held.is_empty() && has_permit;
+        demand.company.passes_last_attempts = fetch.is_passing;
         demand.may_wait = demand.company.records == 0 && now.reached(self.impatient_until_ns);
         SessionStep::Visit {
             partition,
-            is_new: std::mem::take(&mut place.is_new),
+            is_new,
             demand,
         }
     }

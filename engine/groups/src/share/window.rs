@@ -21,7 +21,7 @@ use highwater_wire::writer::put_varlong;
 
 use crate::DeliveryState;
 use crate::memory::tree_bytes;
-use crate::share::redelivery::{Backoff, Company, Halt};
+use crate::share::redelivery::{Backoff, Company, Halt, is_last_attempt};
 
 /// A batch may exceed the limit on locks, up to so many unfinished records.
 const UNFINISHED_MAX: i64 = 16_384;
@@ -340,6 +340,18 @@ impl Window {
             .filter(|_| self.held < self.locks_max)
     }
 
+    fn awaits_last_attempt(&self, run: &Run) -> bool {
+        is_last_attempt(run.deliveries.saturating_add(1), self.delivery_limit)
+    }
+
+    /// The first available offset at or after `from` that has several attempts left, or the end.
+    #[must_use]
+    pub fn after_last_attempts(&self, from: i64) -> i64 {
+        let mut runs = self.within(from..self.end);
+        runs.find(|run| run.status == Status::Available && !self.awaits_last_attempt(run))
+            .map_or(self.end, |run| run.start)
+    }
+
     /// The next records of the log have these offsets. Returns whether there was room for all.
     pub fn admit(&mut self, offsets: Range<i64>) -> bool {
         let start = offsets.start.max(self.end);
@@ -388,6 +400,11 @@ impl Window {
         out: &mut Vec<Acquired>,
     ) -> Result<(), Halt> {
         while let Some(mut part) = self.first_available(offsets.clone()) {
+            if company.passes_last_attempts && self.awaits_last_attempt(&part) {
+                offsets.start = part.end;
+                continue;
+            }
+
             let deliveries = part.deliveries.saturating_add(1);
             let wanted = max.min(part.end - part.start);
             let count = company.admit(wanted, deliveries, self.delivery_limit, self.locks_max)?;

@@ -57,6 +57,7 @@ fn the_window_agrees_with_a_table_of_records() {
                     let mut out = Vec::new();
                     let mut company = Company::default();
                     company.allows_last_attempt = true;
+                    company.passes_last_attempts = session == 0;
                     let _ = window.acquire(offsets, lock, 2, &mut company, &mut out);
                     for it in out {
                         for at in it.offsets {

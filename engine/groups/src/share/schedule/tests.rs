@@ -240,3 +240,26 @@ fn a_last_attempt_does_not_stop_a_worker_that_renews_a_lock() {
     begin(&mut schedule, now, 1);
     assert_eq!(run(&mut schedule, now, find).1, [1]);
 }
+
+#[test]
+fn a_last_attempt_takes_a_quarter_of_the_time_from_a_worker_with_a_long_job() {
+    let mut schedule = schedule(2, false);
+    let mut idle_seconds = Vec::new();
+    for second in 0..20 {
+        let now = at(second * 1000);
+        let find = |number, demand| offer(now, demand, if number == 1 { LIMIT } else { 1 });
+        begin(&mut schedule, now, 1);
+        let (step, served) = run(&mut schedule, now, find);
+        if !matches!(step, SessionStep::Respond) {
+            assert!(matches!(schedule.step(now, true), SessionStep::Respond));
+        }
+        assert!(!served.contains(&1), "the worker holds a job");
+        idle_seconds.extend(served.is_empty().then_some(second));
+    }
+    assert_eq!(idle_seconds, [1, 5, 6, 13, 14, 15, 16]);
+
+    schedule.acknowledged(partition(0), None);
+    begin(&mut schedule, at(20_000), 1);
+    let find = |_, demand| offer(at(20_000), demand, LIMIT);
+    assert_eq!(run(&mut schedule, at(20_000), find).1, [1]);
+}

@@ -58,6 +58,14 @@ impl Queue {
             .filter(|it| *it < end && self.is_open())
     }
 
+    /// The next offset that this visit could get.
+    fn wanted_by(&self, cx: &QueueContext<'_>, visit: &Visit) -> Option<i64> {
+        match visit.company.passes_last_attempts {
+            true => self.wanted(cx, self.window.after_last_attempts(visit.from)),
+            false => self.wanted(cx, visit.from),
+        }
+    }
+
     fn is_withheld(&self, core: &Core, chunk: &Batches, header: &BatchHeader) -> bool {
         header.is_control()
             || header.record_count == 0
@@ -103,6 +111,7 @@ impl Queue {
             Some(Halt::NoRoom) => return Finding::NoRoom,
             Some(Halt::LastAttempt) => return Finding::LastAttempt,
             None if self.wanted(cx, 0).is_none() => return Finding::Nothing,
+            None if self.wanted_by(cx, visit).is_none() => return Finding::LastAttempt,
             None => {}
         }
         if !visit.account.may_borrow_records() {
@@ -125,7 +134,7 @@ impl Queue {
         visit: &mut Visit,
     ) -> Result<(), ErrorCode> {
         for _ in 0..CHUNKS_MAX {
-            let Some(wanted) = self.wanted(cx, visit.from) else {
+            let Some(wanted) = self.wanted_by(cx, visit) else {
                 break;
             };
             // The records may have to be copied, so none is locked without room for that.
@@ -167,11 +176,11 @@ impl Queue {
     ) -> Result<bool, ErrorCode> {
         for (header, place) in batches_in(chunk.bytes()) {
             let span = header.base_offset..header.next_offset().0;
-            if let Some(wanted) = self.wanted(cx, visit.from).filter(|it| *it < span.start) {
+            if let Some(wanted) = self.wanted_by(cx, visit).filter(|it| *it < span.start) {
                 check_whole(cx.core, self.log, wanted..span.start)?;
                 self.window.skip(wanted..span.start);
             }
-            let Some(wanted) = self.wanted(cx, visit.from) else {
+            let Some(wanted) = self.wanted_by(cx, visit) else {
                 return Ok(false);
             };
             visit.from = wanted;
