@@ -137,7 +137,10 @@ impl Group {
         self.latest_state(partition) != Ok(None)
     }
 
-    fn latest_state(&self, partition: Address) -> Result<Option<DeliveryState>, ErrorCode> {
+    pub(super) fn latest_state(
+        &self,
+        partition: Address,
+    ) -> Result<Option<DeliveryState>, ErrorCode> {
         let key = key_of(DELIVERY, &self.id, partition);
         let bytes = self.consumer_records.get(&key[..]).and_then(Slot::latest);
         bytes
@@ -183,7 +186,11 @@ impl Group {
                 if let Some(last) = last {
                     self.put_state(batch, (topic, last), &mut DeliveryState::undecided());
                 }
-                Ok(DeliveryState::undecided())
+                let inherited = self.inherited(turn.topics, topic);
+                Ok(DeliveryState {
+                    unfinished: inherited.map_or(0, |it| it.saved_ms.clamp(0, OFFSET_MAX)),
+                    ..DeliveryState::undecided()
+                })
             }
             FirstState::Later { from } => {
                 let before = from..number;
@@ -210,6 +217,19 @@ impl Group {
         if self.kind() != Some(GroupKind::Share) && !is_new {
             return Err(ErrorCode::GroupIdNotFound);
         }
+        let named = match &command {
+            ShareCommand::Load { partition, .. } => vec![partition.0],
+            ShareCommand::Reset(offsets) => offsets.keys().map(|(topic, _)| *topic).collect(),
+            ShareCommand::Save(..)
+            | ShareCommand::Permit(_)
+            | ShareCommand::Describe
+            | ShareCommand::Delete(_) => Vec::new(),
+        };
+        // The caller repeats its call.
+        if !named.is_empty() && self.inherit(turn, named, batch) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
+
         let is_empty = self.state() == GroupState::Empty;
         let mut states = ShareStates::new();
         match command {

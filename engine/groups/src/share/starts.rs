@@ -85,6 +85,10 @@ impl Group {
             let known = next.entry(topic).or_default();
             *known = number.saturating_add(1).max(*known);
         }
+        for (topic, from) in &mut next {
+            let inherited = self.inherited(topics, *topic);
+            *from = inherited.map_or(*from, |it| it.last.saturating_add(1).max(*from));
+        }
         next.extend(self.appeared_topics(topics).into_iter().map(|id| (id, 0)));
 
         let of_topic = |(topic, from): (TopicId, i32)| {
@@ -99,6 +103,10 @@ impl Group {
         later.retain(|it| !self.has_state(*it));
         later.truncate(NEW_STATES_MAX);
 
+        let mut names = Records::at(turn.now.wall_ms);
+        if self.inherit(turn, later.iter().map(|(topic, _)| *topic), &mut names) {
+            return turn.actions.push(Action::Write(names));
+        }
         let batch = self.new_states(turn, later, &DeliveryState::default());
         turn.actions.extend(batch.map(Action::Write));
     }
@@ -128,12 +136,22 @@ impl Group {
         };
         upkeep.topics_version = version;
 
-        let first = self
-            .appeared_topics(turn.topics)
-            .into_iter()
-            .map(|id| (id, 0));
-        let batch = self.new_states(turn, first.collect(), &DeliveryState::default());
-        turn.actions.extend(batch.map(Action::Write));
+        let ids = self.appeared_topics(turn.topics);
+        let first = ids.iter().map(|id| (*id, 0));
+        let Some(mut batch) = self.new_states(turn, first.collect(), &DeliveryState::default())
+        else {
+            return;
+        };
+
+        // Without a record of its name, a topic with one state would count as one of release 0.3.0.
+        let names = ids.iter().filter_map(|id| turn.topics.names.get(id));
+        self.remember(
+            turn,
+            names.map(|it| &**it).collect(),
+            (&ids, ids.len()),
+            &mut batch,
+        );
+        turn.actions.push(Action::Write(batch));
     }
 
     /// The existing topics among these that the group has not subscribed to, and that have no state. Each
@@ -171,7 +189,10 @@ impl Group {
     /// What has to be stored together with the first state of a partition.
     pub(super) fn first_state(&self, topics: &Topics, (topic, number): Address) -> FirstState {
         let count = topics.partitions_of(topic);
-        let last = self.last_with_state(topic, count.max(number));
+        let inherited = self.inherited(topics, topic).map(|it| it.last);
+        let last = self
+            .last_with_state(topic, count.max(number))
+            .max(inherited);
         let is_subscribed = || {
             topics
                 .names

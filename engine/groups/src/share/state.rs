@@ -23,7 +23,8 @@ pub struct DeliveryState {
     /// The first unfinished offset. Both are -1 until a leader has chosen where the group starts.
     pub start: i64,
     pub end: i64,
-    /// The records in `runs`, and those of them that workers held.
+    /// The records in `runs`, and those of them that workers held. Before a leader has chosen the start,
+    /// `unfinished` is [`DeliveryState::owed_since_ms`] instead.
     pub unfinished: i64,
     pub in_flight: i64,
     /// Totals since the last reset.
@@ -44,6 +45,12 @@ impl DeliveryState {
             .saturating_sub(self.end)
             .max(0)
             .saturating_add(self.unfinished)
+    }
+
+    /// In a state without a start: the group gets the records from this time on, whatever its settings say.
+    #[must_use]
+    pub fn owed_since_ms(&self) -> Option<Timestamp> {
+        (self.end < 0 && self.unfinished > 0).then_some(self.unfinished)
     }
 
     /// Whether records wait for their dead letters.

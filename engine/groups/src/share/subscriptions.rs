@@ -35,6 +35,17 @@ pub(crate) struct Remembered {
     topic: TopicId,
     /// Since when the name has had neither a topic nor a worker.
     unused_since_ms: Option<Timestamp>,
+    inherited: Option<Inherited>,
+}
+
+/// The partitions that a topic had when this release found states of release 0.3.0 for only some of them.
+///
+/// That release did not record whether the others are older than the subscription. So the group gets those
+/// of their records that are newer than its last save, and `share.auto.offset.reset` decides on the rest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Inherited {
+    pub last: i32,
+    pub saved_ms: Timestamp,
 }
 
 impl Remembered {
@@ -42,6 +53,10 @@ impl Remembered {
         let mut bytes = vec![0, 0];
         self.topic.put(&mut bytes);
         self.unused_since_ms.unwrap_or(-1).put(&mut bytes);
+        if let Some(inherited) = self.inherited {
+            inherited.last.put(&mut bytes);
+            inherited.saved_ms.put(&mut bytes);
+        }
         bytes
     }
 
@@ -49,8 +64,16 @@ impl Remembered {
         let reader = &mut stored::of_version(bytes, 0)?;
         let topic = reader.fixed("topic id")?;
         let since_ms: Timestamp = reader.fixed("unused since")?;
+        let inherited = match reader.left() {
+            0 => None,
+            _ => Some(Inherited {
+                last: reader.fixed("last partition")?,
+                saved_ms: reader.fixed("saved ms")?,
+            }),
+        };
         Ok(Remembered {
             topic,
+            inherited,
             unused_since_ms: (since_ms >= 0).then_some(since_ms),
         })
     }
@@ -104,6 +127,42 @@ impl Group {
         all.filter_map(|(name, it)| it.is_outdated(topics, name).then_some(name))
     }
 
+    pub(super) fn inherited(&self, topics: &Topics, topic: TopicId) -> Option<Inherited> {
+        let known = self.recall(topics.names.get(&topic)?)?;
+        known.inherited.filter(|_| known.topic == topic)
+    }
+
+    /// What a topic inherits if it has states, but its name has no record.
+    fn inheritance(&self, topic: TopicId, partitions: i32) -> Option<Inherited> {
+        let number = self.last_with_state(topic, partitions)?;
+        let state = self.latest_state((topic, number)).ok()??;
+        (number < partitions - 1).then_some(Inherited {
+            last: partitions - 1,
+            saved_ms: state.saved_ms,
+        })
+    }
+
+    /// Adds the records for those of these topics that have something to inherit, and returns whether there
+    /// were any. Their partitions get states in a later step, which sees those records.
+    pub(super) fn inherit(
+        &self,
+        turn: &Turn<'_>,
+        topics: impl IntoIterator<Item = TopicId>,
+        batch: &mut Records,
+    ) -> bool {
+        let heirs = BTreeSet::from_iter(topics).into_iter().filter_map(|topic| {
+            let name = turn.topics.names.get(&topic)?;
+            self.inheritance(topic, turn.topics.partitions_of(topic))?;
+            self.recall(name).is_none().then_some(&**name)
+        });
+        assert!(
+            batch.is_empty(),
+            "the result is whether the batch has records"
+        );
+        self.remember(turn, heirs.collect(), (&BTreeSet::new(), 0), batch);
+        !batch.is_empty()
+    }
+
     /// Adds or updates the records of these names, as far as there is room. `batch` has `states` new
     /// states, of the topics in `starting`.
     pub(super) fn remember(
@@ -141,6 +200,9 @@ impl Group {
             let value = Remembered {
                 topic: current.map_or(TopicId::ZERO, |(id, _)| *id),
                 unused_since_ms: None,
+                inherited: current
+                    .filter(|_| known.is_none())
+                    .and_then(|(id, count)| self.inheritance(*id, *count as i32)),
             };
             self.put_name(batch, name, value);
         }

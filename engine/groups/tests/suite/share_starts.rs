@@ -188,6 +188,30 @@ fn a_reset_does_not_change_where_other_partitions_start() {
 }
 
 #[test]
+fn a_group_of_an_earlier_release_is_owed_the_records_since_its_last_save() {
+    let mut world = World::new(config());
+    // Like release 0.3.0, this leaves a state, but no record of the name "jobs".
+    let unnamed = Some((TOPIC, 1));
+    world.coordinator.set_topic(&"former".into(), unnamed);
+    world.pass_ms(5000);
+    ask(&mut world, ShareCommand::Reset([((TOPIC, 0), 7)].into())).unwrap();
+    let saved_ms = world.now.wall_ms;
+
+    world.restart();
+    set_partitions(&mut world, 3);
+    (0..12).for_each(|_| world.pass_ms(1000));
+    set_partitions(&mut world, 4);
+    heartbeat(&mut world, "worker", 0);
+
+    assert_eq!(
+        starts(&mut world, [0, 2, 1, 3]),
+        [7, UNDECIDED, UNDECIDED, 0]
+    );
+    let owed = [1, 2, 3].map(|it| load(&mut world, it, 1).unwrap().owed_since_ms());
+    assert_eq!(owed, [Some(saved_ms), Some(saved_ms), None]);
+}
+
+#[test]
 fn removed_jobs_are_counted_once_across_saves_and_leaders() {
     let mut world = subscribed(1);
     for (leader_epoch, counts) in [(1, [2, 2, 5]), (2, [0, 1, 1])] {

@@ -74,6 +74,8 @@ pub struct Queue {
     window: Window,
     lock_ms: u64,
     hides_aborted: bool,
+    /// [`DeliveryState::owed_since_ms`] of the loaded state.
+    owed_since_ms: Option<i64>,
     state_epoch: i64,
     /// The sequence numbers of the last save, and of the last that is committed.
     sent: i64,
@@ -126,6 +128,7 @@ impl Queue {
             window: Window::default(),
             lock_ms: 0,
             hides_aborted: false,
+            owed_since_ms: None,
             state_epoch: 0,
             sent: 0,
             committed: 0,
@@ -214,6 +217,7 @@ impl Queue {
                     Stage::Open
                 };
                 self.window = window;
+                self.owed_since_ms = state.owed_since_ms();
                 self.state_epoch = state.state_epoch;
                 self.sent = state.sequence;
                 self.committed = state.sequence;
@@ -240,9 +244,11 @@ impl Queue {
 
     fn find_start(&mut self, cx: &mut QueueContext<'_>) {
         let setting = cx.core.image.group_text(&self.group, &group::START);
-        if let Some(ms) = by_duration_ms(setting) {
+        let by_duration = by_duration_ms(setting).map(|ms| cx.now.wall_ms - ms);
+        let since_ms = by_duration.into_iter().chain(self.owed_since_ms).min();
+        if let Some(since_ms) = since_ms.filter(|_| setting != "earliest") {
             self.stage = Stage::Searching;
-            let search = TimeSearch::new(Wanted::AtOrAfter((cx.now.wall_ms - ms).max(0)));
+            let search = TimeSearch::new(Wanted::AtOrAfter(since_ms.max(0)));
             cx.queries
                 .search(cx.core, self.id, self.log, search, cx.out);
         } else {
