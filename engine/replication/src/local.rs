@@ -159,11 +159,7 @@ impl Local {
         is_complete: bool,
     ) {
         self.logs.insert(partition, log);
-        let at = log.0 as usize;
-        if self.opened.len() <= at {
-            self.opened.resize_with(at + 1, || None);
-        }
-        self.opened[at] = Some(Opened {
+        *highwater_store::log_table::entry(&mut self.opened, log) = Some(Opened {
             partition,
             is_complete,
             seen: 0,

@@ -34,6 +34,7 @@ mod locate;
 pub mod log;
 pub mod log_file;
 mod log_queue;
+pub mod log_table;
 mod logs;
 pub mod lookup;
 pub mod marks;

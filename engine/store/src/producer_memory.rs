@@ -87,11 +87,7 @@ impl ProducerMemory {
     }
 
     pub(crate) fn count(&mut self, log: LogId, new: Footprint) {
-        let at = log.0 as usize;
-        if self.counted.len() <= at {
-            self.counted.resize(at + 1, Footprint::default());
-        }
-        let old = std::mem::replace(&mut self.counted[at], new);
+        let old = std::mem::replace(crate::log_table::entry(&mut self.counted, log), new);
         self.producers
             .set(self.producers.own() + new.producers - old.producers);
         self.aborted

@@ -166,9 +166,7 @@ impl Tiering {
         if settings.is_none() && logs.get(log).is_none() {
             return;
         }
-        logs.0
-            .resize_with(logs.0.len().max(log.0 as usize + 1), || None);
-        let slot = &mut logs.0[log.0 as usize];
+        let slot = highwater_store::log_table::entry(&mut logs.0, log);
         let former = slot.take();
         if !leads || settings.is_none() {
             led.remove(&log);

@@ -2,7 +2,7 @@
 
 use std::ops::{Index, IndexMut};
 
-use highwater_store::LogId;
+use highwater_store::{LogId, log_table};
 
 /// One value a log. A log that is opened begins with the default, also where its id was another's.
 #[derive(Debug)]
@@ -17,11 +17,7 @@ impl<T> Default for LogMap<T> {
 impl<T: Default> LogMap<T> {
     /// Makes room for a new log.
     pub fn open(&mut self, log: LogId) {
-        let index = log.0 as usize;
-        if self.0.len() <= index {
-            self.0.resize_with(index + 1, T::default);
-        }
-        self.0[index] = T::default();
+        *log_table::entry(&mut self.0, log) = T::default();
     }
 
     /// All ids are below this.
