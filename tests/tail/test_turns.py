@@ -2,6 +2,7 @@
 
 import contextlib
 import time
+from collections import Counter
 from functools import partial
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from kit import commands, machine, messages, operations
 from kit.checks import running
 from kit.cluster import Cluster, loopback_places
+from kit.procedures import wait_until_whole
 from tail import many_topics
 from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, check, turn_meter
 
@@ -16,8 +18,6 @@ pytestmark = MARKS
 # The balancer surveys 20,000 partitions within this time of a change.
 SURVEY_SECONDS = 3
 FAILOVER_SECONDS = 6
-# These may miss TURN_MS_MAX: tables double while logs open, and stages of elections share turns.
-WIDE_CREATION_MS_MAX, FAILOVER_MS_MAX = 5, 5
 
 
 @pytest.fixture
@@ -171,25 +171,34 @@ def test_the_logs_of_a_wide_topic_change_in_slices_in_a_cluster(member):
         found = change_wide_topics(connection, longest_ms)
     assert 0 < found["configure"] <= TURN_MS_MAX
     check(found["delete"])
-    check(found["create"], WIDE_CREATION_MS_MAX)
+    check(found["create"])
+
+
+def leaders(node):
+    with node.connect() as connection:
+        return messages.values(messages.call(connection, "Metadata", 4, topics=None), "leader_id")
 
 
 def test_a_failover_runs_in_slices(cluster):
     nodes, meter = cluster
     with nodes[1].connect() as connection:
         many_topics.create(connection, 2000)
+
+    # A node that returns leads nothing, so each attempt kills the one that leads most.
+    found = []
+    for _ in range(ATTEMPTS):
         time.sleep(SURVEY_SECONDS)
-
-        # A node that returns leads nothing, so there is only one attempt.
+        ((busiest, _),) = Counter(leaders(nodes[1])).most_common(1)
         meter.longest_ns.value = 0
-        nodes[3].kill()
+        nodes[busiest].kill()
         time.sleep(FAILOVER_SECONDS)
-        found = meter.longest_ns.value / 1e6
+        found.append(meter.longest_ns.value / 1e6)
 
-        metadata = messages.call(connection, "Metadata", 4, topics=None)
-    nodes.start_again([3])
-    assert set(messages.values(metadata, "leader_id")) == {1, 2}
-    check(found, FAILOVER_MS_MAX)
+        assert set(leaders(nodes[busiest % 3 + 1])) == {1, 2, 3} - {busiest}
+        nodes.start_again([busiest])
+        wait_until_whole(nodes)
+    print(f"the longest turns took {found} ms")
+    check(min(found))
 
 
 def test_metrics_of_many_topics_make_no_long_turn(node):

@@ -13,7 +13,7 @@ use crate::{Layout, Move, Node, NodeState, Partition};
 /// Units of work between two pauses. A unit is a few comparisons.
 const SLICE_WORK: usize = 4096;
 /// The work of copying or freeing a partition.
-const COPY_WORK: usize = 8;
+const COPY_WORK: usize = 16;
 /// One more rack outweighs any preference for a rack.
 const SPREAD_GAIN: i64 = 1 << 16;
 

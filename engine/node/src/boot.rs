@@ -37,8 +37,8 @@ use crate::{barrier, configuration, journal_dir, logging, spares};
 
 /// Enough for a startup and for thousands of metadata changes on a full disk.
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
-/// A slice of the work that concerns all logs of a core takes less than a millisecond.
-const LOGS_PER_TURN: usize = 128;
+/// The slice of work that concerns all logs of a core. In a failover, several stages share each turn.
+const LOGS_PER_TURN: usize = 32;
 
 /// A start that failed, in a sentence with the remedy.
 #[derive(Debug, thiserror::Error)]

@@ -4,7 +4,6 @@
 //! Every core reports its own replicas to core 0, which publishes their union to core 0 of each node, and
 //! that to its cores. This is Kafka's ISR, for clients and operators; commits do not depend on it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_base::{CoreId, NodeId, Now};
@@ -27,8 +26,8 @@ pub type NodeSync = Option<Arc<SyncState>>;
 /// What a core reports of its own replicas.
 #[derive(Debug, Default)]
 struct Own {
-    /// When each replica that is behind gets reported.
-    due_ns: BTreeMap<Partition, u64>,
+    /// When each replica that is behind gets reported, sorted by partition.
+    due_ns: Vec<(Partition, u64)>,
     /// The same while there are too many to list.
     overflow_due_ns: Option<u64>,
     reported: NodeSync,
@@ -44,23 +43,26 @@ impl Own {
     ) -> NodeSync {
         // What does not count as in sync now gets no grace.
         let grace_ns = self.reported.as_ref().map_or(0, |_| now.plus_ms(GRACE_MS));
-        let Some(behind) = behind else {
+        let Some(mut behind) = behind else {
             let due_ns = *self.overflow_due_ns.get_or_insert(grace_ns);
             return self.reported.clone().filter(|_| !now.reached(due_ns));
         };
         let new_ns = self.overflow_due_ns.take().unwrap_or(grace_ns);
+        behind.sort_unstable();
+        behind.dedup();
+        let mut former = self.due_ns.iter().peekable();
         let due = |partition| {
-            (
-                partition,
-                self.due_ns.get(&partition).copied().unwrap_or(new_ns),
-            )
+            while former.next_if(|(other, _)| *other < partition).is_some() {}
+            let known = former.next_if(|(other, _)| *other == partition);
+            (partition, known.map_or(new_ns, |(_, due_ns)| *due_ns))
         };
         self.due_ns = behind.into_iter().map(due).collect();
+
         let behind = self
             .due_ns
             .iter()
-            .filter(|it| now.reached(*it.1))
-            .map(|it| *it.0)
+            .filter(|it| now.reached(it.1))
+            .map(|it| it.0)
             .collect();
         arrived.sort_unstable();
         arrived.truncate(SyncState::PARTITIONS_MAX);

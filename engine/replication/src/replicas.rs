@@ -30,7 +30,7 @@ use reset::{ExportBudget, Reset};
 use windows::Windows;
 
 /// Replicas whose timers fire in one turn; the others wait for the next one.
-const WAKES_PER_TURN: usize = 256;
+const WAKES_PER_TURN: usize = 64;
 
 #[derive(Debug)]
 struct Entry {
@@ -105,11 +105,7 @@ impl Replicas {
             replica.doubt_tail();
         }
         self.behind.insert(log);
-        let at = log.0 as usize;
-        if self.entries.len() <= at {
-            self.entries.resize_with(at + 1, || None);
-        }
-        self.entries[at] = Some(Entry {
+        *highwater_store::log_table::entry(&mut self.entries, log) = Some(Entry {
             replica,
             has_news: false,
             wakes_at_ns: None,

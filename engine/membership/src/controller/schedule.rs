@@ -20,7 +20,7 @@ const SLICE_NS: u64 = 100_000;
 /// Beginning a change of leader costs a slice as much as checking this many partitions.
 const ELECTION_COST: usize = 32;
 /// The elections that one slice retries.
-const RETRIES_PER_TURN: usize = 256;
+const RETRIES_PER_TURN: usize = 64;
 /// Leaders that change in one round because others are preferred.
 const REBALANCED_MAX: usize = 1_000;
 
