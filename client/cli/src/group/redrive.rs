@@ -408,6 +408,10 @@ pub(super) async fn run(arguments: RedriveArguments) -> Result<(), CommandError>
 
     let tally = &redrive.sorter.tally;
     show(&arguments, &letters_topic, tally)?;
+    // Letters that are given up leave nothing for another run.
+    if arguments.forget_skipped && tally.stopped.first.is_none() {
+        return Ok(());
+    }
     result_of(tally, &letters_topic)
 }
 
