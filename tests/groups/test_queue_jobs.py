@@ -265,6 +265,30 @@ def test_a_back_off_delays_only_the_failed_job(args):
         assert total(broker, "lag") == 2
 
 
+def test_a_job_that_does_not_fit_waits_until_it_is_given_up(args):
+    with running(args, sets=SETTINGS) as broker:
+        create(broker, 1, EARLIEST)
+        command(broker, "produce", "jobs", "-m", random.Random(1).randbytes(2500).hex())
+        worker = Worker(broker.connect())
+        finish(worker, take(worker, wait_ms=5000), REJECT)
+        until(lambda: total(broker, "archived") == 1, "the letter is written")
+        command(broker, "config", "set", "jobs", "max.message.bytes=1000")
+
+        redrive = ("group", "redrive", "workers", "--execute")
+        for _ in range(2):
+            assert "did not fit" in command(broker, *redrive, code=1)
+        command(broker, *redrive, "--forget-skipped")
+        command(broker, *redrive)
+
+
+def test_partitions_that_no_worker_has_fetched_have_an_unknown_backlog(args):
+    with running(args, sets=SETTINGS) as broker:
+        create(broker, 3)
+        take(Worker(broker.connect()), wait_ms=500)
+        done = commands.run(args.binary, "group", "describe", "workers", address=broker.address)
+        assert done.returncode == 0 and "unknown in 2 partitions of jobs" in done.stderr
+
+
 def test_redrive_sends_each_letter_of_the_group_once(args):
     def redrive(*words):
         return json.loads(command(broker, "group", "redrive", "workers", "--json", *words))

@@ -1,6 +1,6 @@
 //! What the group commands do differently for a share group.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_client::calls::{
     DeleteShareOffsets, DescribedGroup, FetchShareOffsets, OffsetDelete, QueueStanding,
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::lag::{Lag, Lags};
 use crate::CommandError;
-use crate::output::{Lean, Table, age, or_dash};
+use crate::output::{Lean, Table, age, complain, counted, or_dash};
 
 pub(super) const PROTOCOL_TYPE: &str = "share";
 pub(super) const COLUMNS: [(&str, Lean); 11] = [
@@ -64,6 +64,28 @@ pub(super) async fn fetch(
     Ok(rows)
 }
 
+/// A partition has no row until the group has a start offset there, although it may have jobs.
+async fn warn_of_unstarted(client: &Client, group: &str, rows: &[QueueRow]) {
+    let mut started = BTreeMap::<&str, i32>::new();
+    for row in rows {
+        *started.entry(&row.at.topic).or_default() += 1;
+    }
+
+    for (topic, count) in started {
+        let unstarted = client
+            .topic_partitions(topic)
+            .await
+            .map_or(0, |all| all - count);
+        if unstarted > 0 {
+            let partitions = counted(unstarted as u64, "partition");
+            complain(&format_args!(
+                "the backlog of {group} is unknown in {partitions} of {topic}, which no worker has \
+                 fetched yet"
+            ));
+        }
+    }
+}
+
 pub(super) async fn describe(
     client: &Client,
     (name, group): (&str, &DescribedGroup),
@@ -72,11 +94,14 @@ pub(super) async fn describe(
     rows: &mut Vec<Value>,
 ) -> Result<(), CommandError> {
     lags.renew();
+    let found = fetch(client, name, lags).await?;
+    warn_of_unstarted(client, name, &found).await;
+
     for QueueRow {
         at,
         standing: it,
         lag,
-    } in fetch(client, name, lags).await?
+    } in found
     {
         let workers = group
             .members
