@@ -69,7 +69,7 @@ pub use memory::{GroupLimits, GroupMemory, has_group_bytes};
 pub use port::{GroupConfig, Outbox, Output, Ticket, WriteId};
 pub use request::{
     CommitRequest, CommittedOffset, GroupRequest, JoinRequest, LeavingMember, MemberIdentity,
-    Protocol, SyncRequest,
+    Origin, Protocol, SyncRequest,
 };
 pub use share::call::{PermitRequest, QueueCall};
 pub use share::keeping::{ShareCommand, ShareStates, partition_of as delivery_partition};

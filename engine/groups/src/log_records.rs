@@ -17,7 +17,7 @@ use std::sync::Arc;
 use highwater_base::Timestamp;
 use highwater_wire::error::DecodeError;
 use highwater_wire::reader::Reader;
-use highwater_wire::writer::{Fixed, STRING_BYTES_MAX};
+use highwater_wire::writer::{Fixed, STRING_BYTES_MAX, put_unsigned_varint};
 
 const OFFSET_KEY_VERSION: i16 = 1;
 const GROUP_KEY_VERSION: i16 = 2;
@@ -27,6 +27,8 @@ const GROUP_VALUE_VERSION: i16 = 3;
 /// From here on strings, bytes and arrays are compact and tagged fields follow.
 const FLEXIBLE_FROM: i16 = 4;
 const VALUE_VERSION_MAX: i16 = 4;
+/// The empty tagged field of [`StoredOffset::is_local`]. Kafka and earlier releases skip it.
+const LOCAL_TAG: u32 = 10_000;
 
 /// What a record is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +60,8 @@ pub struct StoredOffset {
     pub commit_timestamp: Timestamp,
     /// When the client requested an expiry of its own (OffsetCommit before version 5), else -1.
     pub expire_timestamp: Timestamp,
+    /// It was committed with [`crate::Origin::Local`].
+    pub is_local: bool,
 }
 
 /// A group as the log holds it.
@@ -137,7 +141,24 @@ impl StoredOffset {
         out
     }
 
+    fn put_local(&self, out: &mut Vec<u8>) {
+        FLEXIBLE_FROM.put(out);
+        self.offset.put(out);
+        self.leader_epoch.put(out);
+        put_unsigned_varint(out, self.metadata.len() as u32 + 1);
+        out.extend_from_slice(self.metadata.as_bytes());
+        self.commit_timestamp.put(out);
+
+        let (count, bytes) = (1, 0);
+        for number in [count, LOCAL_TAG, bytes] {
+            put_unsigned_varint(out, number);
+        }
+    }
+
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        if self.is_local {
+            return self.put_local(out);
+        }
         let expires = self.expire_timestamp >= 0;
         if expires {
             OFFSET_VALUE_WITH_EXPIRY_VERSION.put(out);
@@ -176,8 +197,17 @@ impl StoredOffset {
         } else {
             -1
         };
-        end(&mut reader, flexible)?;
+
+        let mut is_local = false;
+        if flexible {
+            let mut tags = reader.tags()?;
+            while let Some((tag, _)) = tags.next(&mut reader)? {
+                is_local |= tag == LOCAL_TAG;
+            }
+        }
+        reader.finish()?;
         Ok(StoredOffset {
+            is_local,
             offset,
             leader_epoch,
             metadata,
@@ -395,7 +425,19 @@ mod tests {
             metadata: "m".into(),
             commit_timestamp: 5,
             expire_timestamp: -1,
+            is_local: false,
         }
+    }
+
+    #[test]
+    fn a_local_offset_has_a_tagged_field() {
+        let local = StoredOffset {
+            is_local: true,
+            ..offset()
+        };
+        let bytes = b"\0\x04\0\0\0\0\0\0\x01\x02\0\0\0\x07\x02m\0\0\0\0\0\0\0\x05\x01\x90\x4e\0";
+        assert_eq!(local.encode(), bytes);
+        assert_eq!(StoredOffset::decode(bytes), Ok(local));
     }
 
     #[test]

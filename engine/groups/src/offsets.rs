@@ -17,7 +17,7 @@ use crate::group::{Group, Offsets};
 use crate::log_records::StoredOffset;
 use crate::partition::{Partition, RecordKey, Records};
 use crate::port::{Outbox, Ticket};
-use crate::request::{CommitRequest, CommittedOffset};
+use crate::request::{CommitRequest, CommittedOffset, Origin};
 use crate::slot::Slot;
 use crate::transactional::validate_member;
 use crate::turn::Gate;
@@ -55,7 +55,8 @@ impl Coordinator {
             }
         });
         let metadata_bytes_max = self.config.offset_metadata_bytes_max;
-        let (mut records, results) = commit_records(now, &id, &request, metadata_bytes_max);
+        let here = self.partitions.get(&index);
+        let (mut records, results) = commit_records(now, (here, &id), &request, metadata_bytes_max);
         producer.into_iter().for_each(|it| records.set_producer(it));
         if records.is_empty() {
             return self.answer(ticket, GroupAnswer::Commit(results), out);
@@ -368,9 +369,21 @@ impl Group {
 }
 
 /// The records of a commit, and the code of each partition once they are durable.
+/// Whether a client of this cluster has committed the offset, or is doing so in a transaction.
+fn is_local(here: &Partition, id: &Arc<str>, topic: &Arc<str>, partition: i32) -> bool {
+    let group = here.groups.get(&**id);
+    let stored = group.and_then(|it| it.offsets.get(topic)?.get(&partition)?.latest());
+    let key = RecordKey::Offset {
+        group: Arc::clone(id),
+        topic: Arc::clone(topic),
+        partition,
+    };
+    (stored.is_some_and(|it| it.is_local) || here.pending_offsets.has(&key)) && !mutant("X30")
+}
+
 fn commit_records(
     now: Now,
-    id: &Arc<str>,
+    (here, id): (Option<&Partition>, &Arc<str>),
     request: &CommitRequest,
     metadata_bytes_max: usize,
 ) -> (Records, Vec<PartitionResults>) {
@@ -388,6 +401,12 @@ fn commit_records(
                 partitions.push((committed.partition, error));
                 continue;
             }
+            if committed.origin == Origin::Copied
+                && here.is_some_and(|it| is_local(it, id, topic, committed.partition))
+            {
+                partitions.push((committed.partition, ErrorCode::InvalidUpdateVersion));
+                continue;
+            }
             partitions.push((committed.partition, ErrorCode::None));
             if !metadata.bytes().eq(committed.metadata.bytes()) {
                 metadata = Arc::from(committed.metadata.as_str());
@@ -398,6 +417,7 @@ fn commit_records(
                 metadata: Arc::clone(&metadata),
                 commit_timestamp: now.wall_ms,
                 expire_timestamp: -1,
+                is_local: committed.origin == Origin::Local && !mutant("X31"),
             };
             records.offset(id, topic, committed.partition, Some(stored));
         }
@@ -476,6 +496,10 @@ fn fetched(partition: i32, stored: Option<&StoredOffset>) -> FetchedOffset {
             metadata: stored
                 .filter(|it| !it.metadata.is_empty())
                 .map_or_else(String::new, |it| String::from(&*it.metadata)),
+            origin: match stored {
+                Some(it) if it.is_local => Origin::Local,
+                _ => Origin::Plain,
+            },
         },
     }
 }

@@ -90,7 +90,7 @@ impl GroupRequest {
             }
             GroupRequest::ConsumerHeartbeat(_) => Some(0),
             GroupRequest::Share(_, command) => {
-                matches!(**command, ShareCommand::Reset(_)).then_some(0)
+                matches!(**command, ShareCommand::Reset(..)).then_some(0)
             }
             GroupRequest::Heartbeat(_)
             | GroupRequest::Leave { .. }
@@ -220,6 +220,17 @@ pub struct CommitRequest {
     pub offsets: Vec<(Arc<str>, Vec<CommittedOffset>)>,
 }
 
+/// Where an offset comes from. Only in a topic that is a copy of another cluster's is it not `Plain`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Origin {
+    #[default]
+    Plain,
+    /// The other cluster has it. It never replaces a `Local` one, and is stored as `Plain`.
+    Copied,
+    /// A client of this cluster has committed it.
+    Local,
+}
+
 /// One partition of a commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
@@ -228,4 +239,5 @@ pub struct CommittedOffset {
     /// -1 for none.
     pub leader_epoch: i32,
     pub metadata: String,
+    pub origin: Origin,
 }

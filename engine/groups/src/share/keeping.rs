@@ -15,6 +15,7 @@ use crate::group::Group;
 use crate::log_records::{Key, decode_key};
 use crate::partition::{RecordKey, Records};
 use crate::port::Ticket;
+use crate::request::Origin;
 use crate::share::call::PermitRequest;
 use crate::share::starts::{FirstState, NEW_STATES_MAX};
 use crate::share::state::OFFSET_MAX;
@@ -43,7 +44,7 @@ pub enum ShareCommand {
     /// Returns all states, without their runs.
     Describe,
     /// Starts partitions at these offsets. It creates the group, which has to be empty.
-    Reset(BTreeMap<Address, i64>),
+    Reset(BTreeMap<Address, i64>, Origin),
     /// Removes and returns the states of these topics. The group has to be empty.
     Delete(BTreeSet<TopicId>),
 }
@@ -213,13 +214,13 @@ impl Group {
         command: ShareCommand,
         batch: &mut Records,
     ) -> Result<ShareStates, ErrorCode> {
-        let is_new = self.is_unknown() && matches!(command, ShareCommand::Reset(_));
+        let is_new = self.is_unknown() && matches!(command, ShareCommand::Reset(..));
         if self.kind() != Some(GroupKind::Share) && !is_new {
             return Err(ErrorCode::GroupIdNotFound);
         }
         let named = match &command {
             ShareCommand::Load { partition, .. } => vec![partition.0],
-            ShareCommand::Reset(offsets) => offsets.keys().map(|(topic, _)| *topic).collect(),
+            ShareCommand::Reset(offsets, _) => offsets.keys().map(|(topic, _)| *topic).collect(),
             ShareCommand::Save(..)
             | ShareCommand::Permit(_)
             | ShareCommand::Describe
@@ -254,17 +255,7 @@ impl Group {
                 }
                 states.insert(partition, state);
             }
-            ShareCommand::Save(partition, mut state) => {
-                let known = self
-                    .latest_state(partition)?
-                    .filter(|it| it.state_epoch == state.state_epoch || mutant("Q05"));
-                let known = known.ok_or(ErrorCode::FencedStateEpoch)?;
-                if state.sequence > known.sequence || mutant("Q06") {
-                    (state.lease, state.leader_epoch) = (known.lease, known.leader_epoch);
-                    self.put_state(batch, partition, &mut state);
-                    self.count_removed(batch, partition, &state);
-                }
-            }
+            ShareCommand::Save(partition, state) => self.save_state(partition, state, batch)?,
             ShareCommand::Permit(request) => {
                 let group = self.share_group().expect("its kind was checked");
                 let duration_ms = request.duration_ms.max(0) as u64;
@@ -273,13 +264,47 @@ impl Group {
                 }
             }
             ShareCommand::Describe => states.extend(self.share_states(turn.topics)),
-            ShareCommand::Reset(_) | ShareCommand::Delete(_) if !is_empty => {
+            ShareCommand::Reset(..) | ShareCommand::Delete(_) if !is_empty => {
                 return Err(ErrorCode::NonEmptyGroup);
             }
-            ShareCommand::Reset(offsets) => self.reset_states(turn, offsets, batch)?,
+            ShareCommand::Reset(offsets, origin) => {
+                self.reset_states(turn, offsets, origin, batch)?
+            }
             ShareCommand::Delete(ids) => states = self.delete_states(turn.topics, &ids, batch),
         }
         Ok(states)
+    }
+
+    fn save_state(
+        &self,
+        partition: Address,
+        mut state: DeliveryState,
+        batch: &mut Records,
+    ) -> Result<(), ErrorCode> {
+        let known = self
+            .latest_state(partition)?
+            .filter(|it| it.state_epoch == state.state_epoch || mutant("Q05"));
+        let known = known.ok_or(ErrorCode::FencedStateEpoch)?;
+        if state.sequence <= known.sequence && !mutant("Q06") {
+            return Ok(());
+        }
+
+        // Retention moves a group that has never had a worker here, and a mirror has to go on copying it.
+        let is_only_removal = !known.is_local()
+            && self.state() == GroupState::Empty
+            && state.runs.is_empty()
+            && state.removed > 0
+            && state.end - known.end <= state.removed;
+        if is_only_removal {
+            if state.end < known.end {
+                return Ok(());
+            }
+            state.sequence = 0;
+        }
+        (state.lease, state.leader_epoch) = (known.lease, known.leader_epoch);
+        self.put_state(batch, partition, &mut state);
+        self.count_removed(batch, partition, &state);
+        Ok(())
     }
 
     /// Returns the partitions that had a state, or were about to get one.
@@ -314,8 +339,14 @@ impl Group {
         &mut self,
         turn: &mut Turn<'_>,
         mut offsets: BTreeMap<Address, i64>,
+        origin: Origin,
         batch: &mut Records,
     ) -> Result<(), ErrorCode> {
+        if origin == Origin::Copied && !mutant("X32") {
+            offsets
+                .retain(|at, _| !matches!(self.latest_state(*at), Ok(Some(it)) if it.is_local()));
+        }
+        let named = BTreeSet::from_iter(offsets.keys().copied());
         self.add_unnamed(turn.topics, &mut offsets);
         let known = Vec::from_iter(offsets.keys().map(|it| self.latest_state(*it)));
         let added = known.iter().filter(|it| **it == Ok(None)).count();
@@ -335,6 +366,7 @@ impl Group {
             let mut state = DeliveryState {
                 state_epoch: turn.ids.next_u64() as i64,
                 leader_epoch,
+                sequence: i64::from(origin == Origin::Local && named.contains(&partition)),
                 start,
                 end: start,
                 ..DeliveryState::default()
@@ -383,7 +415,7 @@ impl Coordinator {
                 ))
                 .then_some(INCOMPLETE)
                 .filter(|_| !mutant("Q07")),
-            ShareCommand::Reset(_) => lacks_room.then_some(ErrorCode::PolicyViolation),
+            ShareCommand::Reset(..) => lacks_room.then_some(ErrorCode::PolicyViolation),
             ShareCommand::Save(..)
             | ShareCommand::Permit(_)
             | ShareCommand::Describe

@@ -47,6 +47,12 @@ impl DeliveryState {
             .saturating_add(self.unfinished)
     }
 
+    /// Whether workers or an operator of this cluster have moved the group since a mirror last did.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        self.sequence > 0
+    }
+
     /// In a state without a start: the group gets the records from this time on, whatever its settings say.
     #[must_use]
     pub fn owed_since_ms(&self) -> Option<Timestamp> {

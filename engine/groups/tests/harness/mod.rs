@@ -364,6 +364,7 @@ pub fn commit_of(
     offset: i64,
 ) -> GroupRequest {
     let committed = CommittedOffset {
+        origin: highwater_groups::Origin::Plain,
         partition,
         offset,
         leader_epoch: 3,

@@ -47,6 +47,7 @@ fn a_commit_under_way_is_seen_by_nobody() {
 fn commit_all(world: &mut World, partitions: i32, offset: i64) {
     for partition in 0..partitions {
         let committed = CommittedOffset {
+            origin: highwater_groups::Origin::Plain,
             partition,
             offset,
             leader_epoch: -1,

@@ -6,6 +6,7 @@ mod harness;
 mod consumer_protocol;
 mod damage;
 mod durability;
+mod origins;
 mod parties;
 mod scenarios;
 mod share;

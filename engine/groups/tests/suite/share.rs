@@ -6,7 +6,7 @@ use highwater_base::prng::Prng;
 use highwater_base::{CoreId, ErrorCode, Now, TopicId};
 use highwater_groups::{
     Acknowledgement, Backoff, Company, DeliveryState, Disposition, GroupAnswer, GroupRequest,
-    Holder, Lock, QueueCall, ShareCommand, ShareStates, Window,
+    Holder, Lock, Origin, QueueCall, ShareCommand, ShareStates, Window,
 };
 
 use crate::harness::{GROUP, World, config};
@@ -202,7 +202,11 @@ fn load(world: &mut World, leader_epoch: i32) -> Result<DeliveryState, ErrorCode
 #[test]
 fn only_the_newest_save_of_the_newest_leader_is_loaded() {
     let world = &mut World::new(config());
-    ask(world, ShareCommand::Reset([(PARTITION, 0)].into())).unwrap();
+    ask(
+        world,
+        ShareCommand::Reset([(PARTITION, 0)].into(), Origin::Plain),
+    )
+    .unwrap();
     let (former, current) = (load(world, 1).unwrap(), load(world, 2).unwrap());
     let save = |of: &DeliveryState, end| {
         ShareCommand::Save(

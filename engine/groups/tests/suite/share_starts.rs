@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use highwater_base::{ErrorCode, TopicId};
 use highwater_groups::{
-    ConsumerHeartbeat, DeliveryState, Extension, GroupAnswer, GroupRequest, Partitions,
+    ConsumerHeartbeat, DeliveryState, Extension, GroupAnswer, GroupRequest, Origin, Partitions,
     PermitRequest, ShareCommand,
 };
 
@@ -145,7 +145,7 @@ fn a_reset_subscribes_to_the_name_of_its_topic() {
     let former = Some((FORMER_TOPIC, 1));
     world.coordinator.set_topic(&"jobs".into(), former);
     let offsets = [((FORMER_TOPIC, 0), 7)].into();
-    ask(&mut world, ShareCommand::Reset(offsets)).unwrap();
+    ask(&mut world, ShareCommand::Reset(offsets, Origin::Plain)).unwrap();
 
     set_partitions(&mut world, 1);
     heartbeat(&mut world, "worker", 0);
@@ -176,9 +176,17 @@ fn many_later_partitions_get_their_states_in_several_steps() {
 fn a_reset_does_not_change_where_other_partitions_start() {
     let mut world = World::new(config());
     set_partitions(&mut world, 3);
-    ask(&mut world, ShareCommand::Reset([((TOPIC, 0), 7)].into())).unwrap();
+    ask(
+        &mut world,
+        ShareCommand::Reset([((TOPIC, 0), 7)].into(), Origin::Plain),
+    )
+    .unwrap();
     set_partitions(&mut world, 5);
-    ask(&mut world, ShareCommand::Reset([((TOPIC, 4), 8)].into())).unwrap();
+    ask(
+        &mut world,
+        ShareCommand::Reset([((TOPIC, 4), 8)].into(), Origin::Plain),
+    )
+    .unwrap();
 
     heartbeat(&mut world, "worker", 0);
     assert_eq!(
@@ -194,7 +202,11 @@ fn a_group_of_an_earlier_release_is_owed_the_records_since_its_last_save() {
     let unnamed = Some((TOPIC, 1));
     world.coordinator.set_topic(&"former".into(), unnamed);
     world.pass_ms(5000);
-    ask(&mut world, ShareCommand::Reset([((TOPIC, 0), 7)].into())).unwrap();
+    ask(
+        &mut world,
+        ShareCommand::Reset([((TOPIC, 0), 7)].into(), Origin::Plain),
+    )
+    .unwrap();
     let saved_ms = world.now.wall_ms;
 
     world.restart();
@@ -231,7 +243,11 @@ fn removed_jobs_are_counted_once_across_saves_and_leaders() {
     assert_eq!(described(&mut world)[&0].removed, 6);
 
     heartbeat(&mut world, "worker", -1);
-    ask(&mut world, ShareCommand::Reset([((TOPIC, 0), 9)].into())).unwrap();
+    ask(
+        &mut world,
+        ShareCommand::Reset([((TOPIC, 0), 9)].into(), Origin::Plain),
+    )
+    .unwrap();
     assert_eq!(described(&mut world)[&0].removed, 0);
 }
 

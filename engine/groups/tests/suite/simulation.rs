@@ -171,6 +171,7 @@ impl Simulation {
         let value = self.next_value;
         self.next_value += 1;
         let offsets = (0..self.partitions).map(|partition| CommittedOffset {
+            origin: highwater_groups::Origin::Plain,
             partition,
             offset: value,
             leader_epoch: -1,

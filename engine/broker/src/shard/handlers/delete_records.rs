@@ -56,9 +56,11 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
                 .and(Ok(id)),
             false => Ok(id),
         });
+        // The source of a copy may have changed its policy just for the deletion.
         let only_compacts = access
             .topic(topic)
-            .is_ok_and(|it| it.config.compacts && !it.config.deletes);
+            .is_ok_and(|it| it.config.compacts && !it.config.deletes)
+            && !super::mirrors::is_copier(access);
         let is_fenced = super::mirrors::fences_deletion(access, topic);
         for (partition, (offset, compact)) in offsets {
             let (id, query) = match offset {

@@ -2,8 +2,11 @@
 
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
+use highwater_groups::Origin;
+use highwater_membership::version;
 use highwater_meta::change::{Change, ChangeError, ChangeOutcome, Changed};
-use highwater_meta::mirror::{COPIER_ID, named_by};
+use highwater_meta::image::tiers;
+use highwater_meta::mirror::{COPIER_ID, PROMOTION_ID, Phase, Step, named_by};
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_wire::create_topics::CreateTopicsResponse;
 
@@ -11,11 +14,47 @@ use super::{Context, Encoded, Owners, Respond};
 use crate::base::request::Arrived;
 use crate::core::access::Access;
 
-/// Whether the request comes from the copier of a mirror.
-pub(super) fn is_copier(access: Access<'_>) -> bool {
+fn has_id(access: Access<'_>, kind: &str) -> bool {
     let connection = access.core.connections.get(access.connection);
     let client_id = connection.and_then(|it| it.client.id.as_deref());
-    client_id.is_some_and(|id| id == COPIER_ID.as_bytes() || named_by(COPIER_ID, id).is_some())
+    client_id.is_some_and(|id| id == kind.as_bytes() || named_by(kind, id).is_some())
+}
+
+/// Whether the request comes from the copier of a mirror.
+pub(super) fn is_copier(access: Access<'_>) -> bool {
+    has_id(access, COPIER_ID)
+}
+
+/// Where the group offsets come from that a request commits in this topic.
+pub(super) fn origin(access: Access<'_>, topic: &str) -> Origin {
+    let image = &access.core.image;
+    let phase = image.mirrors.active(topic).map(|link| link.phase);
+    // The way back and a restore only put back offsets, which the mirror then replaces.
+    if !matches!(phase, Some(Phase::Copying | Phase::Held))
+        || image.tiers.phase == tiers::Phase::Restoring
+    {
+        Origin::Plain
+    } else if is_copier(access) || has_id(access, PROMOTION_ID) {
+        Origin::Copied
+    } else {
+        Origin::Local
+    }
+}
+
+/// A copier that has not noticed a promotion must not move a group back. Nor must an interrupted promotion.
+pub(super) fn is_late_copy(access: Access<'_>, topic: &str) -> bool {
+    let is_late = match access
+        .core
+        .image
+        .mirrors
+        .active(topic)
+        .map(|link| link.phase)
+    {
+        Some(Phase::Copying) => false,
+        Some(Phase::Held) => is_copier(access),
+        _ => is_copier(access) || has_id(access, PROMOTION_ID),
+    };
+    is_late && !mutant("X07")
 }
 
 /// A copier that has not noticed a promotion or a new retention must delete no record.
@@ -29,9 +68,10 @@ pub(super) fn handle(
     arrived: &Arrived<'_>,
     request: &[u8],
 ) {
-    let problem = match serde_json::from_slice(request) {
+    let cluster_version = cx.core.cluster_version();
+    let problem = match serde_json::from_slice::<(String, Box<Step>)>(request) {
         // The controller may run an earlier release.
-        _ if cx.core.cluster_version() < highwater_membership::version::MIRRORS => {
+        _ if cluster_version < version::MIRRORS => {
             "mirrors need a later cluster version; run `highwater cluster upgrade`".to_owned()
         }
         Ok((name, step)) => {

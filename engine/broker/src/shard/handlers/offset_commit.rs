@@ -6,9 +6,7 @@
 use std::sync::Arc;
 
 use highwater_base::ErrorCode;
-use highwater_base::mutants::mutant;
 use highwater_groups::{CommitRequest, CommittedOffset, MemberIdentity, PartitionResults};
-use highwater_meta::mirror::Phase;
 use highwater_security::acl::ResourceType;
 use highwater_wire::Array;
 use highwater_wire::offset_commit::{
@@ -51,13 +49,13 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         let entry = permit
             .and_then(|_| access.topic_or_id(topic.name, id))
             .and_then(|it| {
-                if !is_member && is_late_copy(access, &it.name) {
+                if !is_member && super::mirrors::is_late_copy(access, &it.name) {
                     Err(ErrorCode::PolicyViolation)
                 } else {
                     Ok(it)
                 }
             });
-        let committed = committable(entry, &topic, &mut request.refused);
+        let committed = committable(access, entry, &topic, &mut request.refused);
         offsets.extend(committed);
         if let Some(log) = &mut log {
             for it in topic.partitions {
@@ -88,6 +86,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
 
 /// The partitions of a topic that exist; a code for each is added to `refused`.
 fn committable(
+    access: Access<'_>,
     entry: Result<&Arc<TopicEntry>, ErrorCode>,
     topic: &OffsetCommitRequestTopic<'_>,
     refused: &mut Vec<ErrorCode>,
@@ -95,6 +94,7 @@ fn committable(
     let entry = entry
         .inspect_err(|code| refused.extend(topic.partitions.iter().map(|_| *code)))
         .ok()?;
+    let origin = super::mirrors::origin(access, &entry.name);
     let mut offsets = Vec::new();
     for requested in topic.partitions.iter() {
         if !entry.has_partition(requested.partition_index) {
@@ -107,6 +107,7 @@ fn committable(
             offset: requested.committed_offset,
             leader_epoch: requested.committed_leader_epoch,
             metadata: requested.committed_metadata.unwrap_or_default().to_string(),
+            origin,
         });
     }
     (!offsets.is_empty()).then(|| (Arc::clone(&entry.name), offsets))
@@ -166,18 +167,6 @@ pub(super) fn merged<'a>(
         let answered = answered.next();
         answered.map_or(ErrorCode::UnknownServerError, |(_, code)| *code)
     })
-}
-
-/// A copier that has not noticed a promotion must not move a group back.
-pub(super) fn is_late_copy(access: Access<'_>, topic: &str) -> bool {
-    super::mirrors::is_copier(access)
-        && access
-            .core
-            .image
-            .mirrors
-            .active(topic)
-            .is_none_or(|it| it.phase != Phase::Copying)
-        && !mutant("X07")
 }
 
 #[cfg(test)]

@@ -162,6 +162,7 @@ fn failed(partitions: Vec<i32>, error: ErrorCode) -> Vec<FetchedOffset> {
             offset: -1,
             leader_epoch: -1,
             metadata: String::new(),
+            origin: highwater_groups::Origin::Plain,
         },
     });
     partitions.collect()
@@ -336,6 +337,7 @@ fn offset_of(row: &FetchedOffset) -> i64 {
 fn partitions_of(topic: &TopicRow) -> Vec<OffsetFetchResponsePartitions<'_>> {
     let rows = topic.partitions.iter();
     rows.map(|row| OffsetFetchResponsePartitions {
+        is_local: row.committed.origin == highwater_groups::Origin::Local,
         partition_index: row.committed.partition,
         committed_offset: offset_of(row),
         committed_leader_epoch: row.committed.leader_epoch,

@@ -112,6 +112,8 @@ fn describe_topic<'a>(
                 redeliveries: it.redeliveries,
                 archived: it.archived,
                 removed: it.removed,
+                is_local: it.is_local()
+                    && access.core.image.mirrors.active(topic.topic_name).is_some(),
                 ..row
             })
     });
@@ -186,7 +188,7 @@ pub(super) fn handle_alter(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arriv
     for topic in decoded.topics {
         let name = topic.topic_name;
         let entry = access.topic(name).and_then(|it| {
-            if super::offset_commit::is_late_copy(access, name) {
+            if super::mirrors::is_late_copy(access, name) {
                 return Err(ErrorCode::PolicyViolation);
             }
             Ok(it)
@@ -210,13 +212,16 @@ pub(super) fn handle_alter(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arriv
         }
     }
     log.finish();
-    cx.ask(
-        request,
-        [ask::Share(
-            group.into(),
-            ShareCommand::Reset(BTreeMap::from_iter(offsets)),
-        )],
+
+    let origins = decoded
+        .topics
+        .iter()
+        .map(|it| super::mirrors::origin(access, it.topic_name));
+    let reset = ShareCommand::Reset(
+        BTreeMap::from_iter(offsets),
+        origins.max().unwrap_or_default(),
     );
+    cx.ask(request, [ask::Share(group.into(), reset)]);
     Ok(())
 }
 

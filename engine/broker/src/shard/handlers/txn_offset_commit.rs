@@ -33,6 +33,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         .and_then(|_| access.to(ResourceType::Group, decoded.group_id));
     for topic in decoded.topics {
         let (entry, mut rows) = (permit.and_then(|_| access.topic(topic.name)), Vec::new());
+        let origin = super::mirrors::origin(access, topic.name);
         for it in topic.partitions {
             request.refused.push(match entry {
                 Err(code) => code,
@@ -48,6 +49,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
                         offset: it.committed_offset,
                         leader_epoch: it.committed_leader_epoch,
                         metadata: it.committed_metadata.unwrap_or_default().to_owned(),
+                        origin,
                     });
                     ErrorCode::None
                 }
