@@ -7,14 +7,12 @@ import shutil
 import subprocess
 import time
 from argparse import Namespace
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 from unittest.mock import patch
 
 import pytest
 
-from kit import commands, kafka, machine, operations
+from kit import commands, kafka, machine
 from kit.checks import running
 from kit.mirrors import Mirror
 from kit.procedures import command
@@ -22,40 +20,12 @@ from kit.records import record_batch
 from kit.secure import PASSWORD, SecureNode, Site
 from kit.transactions import Producer
 from kit.waiting import until
+from mirrors.sites import COMPACTED, PROMOTE, SETS, bounds, metric, sites, write
 from suite import needs
 
 pytestmark = pytest.mark.middle
 
-SETS = ("offsets_topic_partitions=1", "transaction_state_log_num_partitions=1", "idle=sleep",
-        "group_initial_rebalance_delay_ms=0")
-COMPACTED, PROMOTE = "--config=cleanup.policy=compact", ("promote", "--idle=100ms", "--yes")
 POLICY_VIOLATION = 44
-
-
-@contextlib.contextmanager
-def sites(args: Namespace, *sets: str, cores: int = 2) -> Iterator[tuple[Any, Any, Mirror]]:
-    with (running(args, sets=SETS) as old,
-          running(args, sets=[*SETS, *sets], cores=cores) as new):
-        yield old, new, Mirror(new, old)
-        new.stop()
-        commands.verify_undamaged(args.binary, new.data_dir)
-
-
-def write(node: Any, topic: str, count: int, *words: str, tail: str = "", code: int = 0) -> str:
-    rows = (json.dumps({"key": str(n % 7), "value": f"{n:100}", "headers": {"h": "x"}})
-            for n in range(count))
-    return str(commands.output(node.binary, "produce", topic, "--json", *words, code=code,
-                               address=node.address, stdin="".join(rows) + tail))
-
-
-def bounds(node: Any, topic: str) -> list[int]:
-    with node.connect() as link:
-        return [kafka.list_offset(link, topic, 0, it) for it in (kafka.EARLIEST, kafka.LATEST)]
-
-
-def metric(node: Any, name: str) -> float:
-    return float(operations.total(operations.samples(operations.get(node, "/metrics"))[0],
-                                  f"highwater_{name}"))
 
 
 def test_a_conditional_append_is_stored_only_at_its_offset(args: Namespace) -> None:
@@ -137,7 +107,8 @@ def test_a_loss_stops_only_its_partition_until_the_operator_decides(args: Namesp
         for topic in topics:
             write(old, topic, 10)
         mirror.create().compare(*topics)
-        mirror.shows("taken is not copied")
+        mirror.shows("topic taken: it is not copied")
+        command(new, "topic", "delete", "taken", "--yes")
         new.kill()
         command(old, "topic", "delete", "recreated", "--yes")
         command(old, "topic", "create", "recreated")

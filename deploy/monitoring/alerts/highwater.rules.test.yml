@@ -500,7 +500,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, mirror: east}
             exp_annotations:
-              summary: The mirror east does not copy some partitions
+              summary: The mirror east does not copy everything
               description: "highwater mirror describe shows the cause and the remedy."
       - {eval_time: 8m, alertname: HighwaterMirrorLagging, exp_alerts: []}
       - eval_time: 30m

@@ -298,11 +298,11 @@ groups:
           summary: "Node {{ $labels.node }} delays the purge of tombstones in {{ $labels.topic }}"
           description: "Tombstones stay until every replica has had them compacted for delete.retention.ms."
       - alert: HighwaterMirrorFailing
-        expr: highwater_mirror_failing_partitions > 0 and on (instance) highwater_active_controller == 1
+        expr: (highwater_mirror_failing_partitions > 0 or highwater_mirror_faults > 0) and on (instance) highwater_active_controller == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The mirror {{ $labels.mirror }} does not copy some partitions"
+          summary: "The mirror {{ $labels.mirror }} does not copy everything"
           description: "highwater mirror describe shows the cause and the remedy."
       - alert: HighwaterMirrorLagging
         expr: highwater_mirror_lag_seconds > 60 and on (instance) highwater_active_controller == 1

@@ -14,6 +14,7 @@
 //! | 5 | | mirrors; roles |
 //! | 6 | | bucket format 2; checkpoints; claims; attached topics; retention floors |
 //! | 6 | | healing; preferred racks for leaders; removed jobs; delays of redeliveries |
+//! | 6 | | accounts of mirrors; rules that accept their losses |
 
 /// Its name among Kafka's features.
 pub const FEATURE: &str = "cluster.version";
@@ -64,6 +65,8 @@ pub const ARCHIVE: u16 = 6;
 pub const HEALING: u16 = 6;
 /// The back-off of redeliveries.
 pub const REDELIVERY_DELAYS: u16 = 6;
+/// The accounts of mirrors, and their rules that accept losses.
+pub const MIRROR_ACCOUNTS: u16 = 6;
 /// A queue reports the jobs that retention has removed.
 pub const REMOVED_JOBS: u16 = 6;
 /// Both ends of a link narrow their windows while small appends use it.

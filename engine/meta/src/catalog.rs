@@ -77,7 +77,7 @@ fn archive_records(image: &Image) -> Vec<MetadataRecord> {
         checkpoint.current_ms -= checkpoint.current_ms % MIRROR_PROGRESS_MS;
     }
     records.extend(image.delegations.records());
-    records.extend(mirrors.records());
+    records.extend(mirrors.restorable_records());
 
     for (id, attachment) in &image.tiers.attached {
         let attached = ArchiveRecord::Attached {

@@ -18,6 +18,7 @@ mod placement;
 pub mod preview;
 mod reassign;
 mod restore;
+mod rollback_marks;
 mod security;
 mod tiers;
 

@@ -1,9 +1,14 @@
 //! The stored state of mirrors, and the requests about it. Those travel as JSON in a tagged field of
 //! CreateTopics and between nodes, so their names are part of both protocols.
 
+pub mod account;
+pub mod returns;
 pub mod settings;
 
 use serde::{Deserialize, Serialize};
+
+use self::account::{History, Report};
+use self::returns::Mark;
 
 pub const MIRRORS_MAX: usize = 16;
 /// Partitions in one report or page.
@@ -91,6 +96,9 @@ pub struct Definition {
     pub acls: bool,
     pub quotas: bool,
     pub state: State,
+    /// A regular expression for the topics that go on after a loss. It is stored in a record of its own.
+    #[rkyv(with = rkyv::with::Skip)]
+    pub accepted_losses: String,
 }
 
 /// How far a topic is. It rejects producers until it is released.
@@ -197,6 +205,13 @@ pub struct Progress {
     pub end: Option<i64>,
     /// The last stable offset of the source.
     pub source_end: Option<i64>,
+    /// Its high-water mark. Release 0.3.0 reports none of the fields from here to `history`.
+    pub source_high: Option<i64>,
+    /// The copy has all that the source had acknowledged at this time; 0 until it has caught up once.
+    pub complete_ms: i64,
+    /// The offsets that the source deleted before they were copied, as far as a rule has accepted that.
+    pub skipped: i64,
+    pub history: History,
     /// As in [`Checkpoint`].
     pub current_ms: i64,
     /// A failure that is being retried; otherwise empty.
@@ -238,15 +253,34 @@ pub enum Step {
     Report(Vec<(Key, Progress)>),
     /// What a node has to say about the mirror as a whole.
     Notes(i32, Vec<String>),
+    /// The same as entries of the account. It needs cluster version 6.
+    Account(Report),
+    /// Lists the marks of a rollback, for at most [`PAGE_MAX`] partitions. It needs version 6.
+    Marks(Vec<Key>),
+    /// Replaces the previous version of a mark. It needs version 6.
+    Mark(Key, Mark),
 }
 
 impl Step {
+    /// Whether a controller of release 0.3.0 would fail to decode it, or ignore a part of it.
+    #[must_use]
+    pub fn needs_accounts(&self) -> bool {
+        matches!(self, Step::Account(_) | Step::Marks(_) | Step::Mark(..))
+            || matches!(self, Step::Define { definition, .. } if !definition.accepted_losses.is_empty())
+    }
+
     /// Whether it is too frequent for the audit log.
     #[must_use]
     pub fn is_routine(&self) -> bool {
         matches!(
             self,
-            Step::Describe(..) | Step::Checkpoints(_) | Step::Report(_) | Step::Notes(..)
+            Step::Describe(..)
+                | Step::Checkpoints(_)
+                | Step::Report(_)
+                | Step::Notes(..)
+                | Step::Account(_)
+                | Step::Marks(_)
+                | Step::Mark(..)
         )
     }
 }
@@ -265,6 +299,12 @@ pub struct Description {
     pub topics: Vec<MirroredTopic>,
     /// By node.
     pub notes: Vec<(i32, Vec<String>)>,
+    /// A description of all mirrors has only the entries that are faults.
+    #[serde(default)]
+    pub reports: Vec<Report>,
+    /// The result of [`Step::Marks`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub marks: Vec<(Key, Mark)>,
     /// Where the next page begins.
     pub next: Option<(String, i32)>,
 }

@@ -26,6 +26,8 @@ pub(crate) struct Position {
     pub written: i64,
     /// Of the last batch that was read.
     pub timestamp: i64,
+    /// One of those offsets has a transaction marker in the source.
+    pub skips_marker: bool,
 }
 
 /// A transaction marker that spans at most 2^31 - 1 offsets. Some clients would stall on an empty batch.
@@ -60,6 +62,7 @@ impl Position {
             read: offset,
             written: offset,
             timestamp: -1,
+            skips_marker: false,
         }
     }
 
@@ -77,6 +80,7 @@ impl Position {
             batches.push(gap_marker(from..self.written, self.timestamp));
         }
         self.read = self.read.max(end);
+        self.skips_marker = false;
         Ok(())
     }
 }
@@ -188,19 +192,20 @@ impl Converter {
         let is_dense = header.record_count - 1 == header.last_offset_delta;
         all.is_compacted |= header.base_offset > offsets.start || !is_dense;
         if !is_hidden {
-            if offsets.end - position.written > SPAN_MAX {
+            let codec = Codec::from_attributes(header.attributes).ok_or("its codec is unknown")?;
+            let is_whole = is_dense && offsets == (header.base_offset..header.next_offset().0);
+            // Stretching a compressed batch would compress it again. Readers of the source have met a
+            // marker in this gap, so those of the copy can get one too.
+            let takes_marker = is_whole && codec != Codec::None && position.skips_marker;
+            if takes_marker || offsets.end - position.written > SPAN_MAX {
                 position.cover(
                     header.base_offset.clamp(offsets.start, offsets.end),
                     &mut all.batches,
                 )?;
             }
-            let codec = Codec::from_attributes(header.attributes).ok_or("its codec is unknown")?;
             header.attributes &= ATTRIBUTE_CODEC_MASK | ATTRIBUTE_LOG_APPEND_TIME;
             self.stretcher.next = Offset(position.written);
-            if is_dense
-                && offsets == (header.base_offset..header.next_offset().0)
-                && offsets.start == position.written
-            {
+            if is_whole && offsets.start == position.written {
                 self.stretcher.copy(&header, batch, Epoch(0), &mut |_, it| {
                     all.batches
                         .push(if mutant("X03") { batch } else { it }.to_vec())
@@ -216,6 +221,7 @@ impl Converter {
             }
             position.written = self.stretcher.next.0;
         }
+        position.skips_marker = is_hidden && (position.skips_marker || header.is_control());
         (position.read, position.timestamp) = (offsets.end, header.max_timestamp);
         all.epoch = all
             .epoch

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{AbortHandle, abortable};
@@ -12,8 +13,9 @@ use highwater_meta::mirror::{COPIER_ID, Definition, Description, MirroredTopic, 
 
 use crate::session::Session;
 use crate::status::Summary;
+use crate::team::Team;
 
-/// What a copier needs of its node.
+/// What one thread of a copier needs of its node.
 pub trait Host: 'static {
     type Runtime: Runtime;
     /// How often it looks for changes and reports, if there are few partitions.
@@ -24,7 +26,11 @@ pub trait Host: 'static {
     /// Whether a broker id stands for this node.
     fn is_here(&self, broker: i32) -> bool;
 
-    fn memory_bytes(&self) -> usize;
+    /// What all threads of the copier on this node share.
+    fn team(&self) -> &Arc<Team>;
+
+    /// The index of this thread in the team.
+    fn thread(&self) -> usize;
 
     /// A client of this node with this client id.
     fn connect(&self, id: &str)
@@ -68,7 +74,7 @@ pub(crate) async fn connect<H: Host>(host: &H, id: &str) -> Client<H::Runtime> {
 
 /// It never returns.
 pub async fn run<H: Host>(host: H) {
-    let (host, lane_counter) = (Rc::new(host), Rc::new(()));
+    let host = Rc::new(host);
     let local = connect(&*host, COPIER_ID).await;
     let (mut sessions, mut known) = (
         BTreeMap::<String, (Rc<Session<H>>, Task)>::new(),
@@ -85,35 +91,33 @@ pub async fn run<H: Host>(host: H) {
             {
                 let (session, _) = sessions
                     .entry(mirror.name.clone())
-                    .or_insert_with(|| Session::start(&host, &local, mirror, &lane_counter));
+                    .or_insert_with(|| Session::start(&host, &local, mirror));
                 if let Err(error) = session.update(&found).await {
                     tracing::debug!(mirror = mirror.name, %error, "the copier retries its report");
                 }
             }
             known = found;
         }
-        host.publish(
+
+        if host.thread() == 0 {
+            // This node's own reports are newer, and a cluster before version 6 has no others.
+            known.reports.retain(|it| it.node != host.node_id());
             known
-                .mirrors
-                .iter()
-                .map(|it| {
-                    let mut summary = Summary::of_mirror(&known, &it.name, local.now().wall_ms);
-                    let session = sessions.get(&it.name);
-                    summary.misses_topics = session.is_some_and(|(it, _)| it.misses_topics());
-                    (it, summary)
-                })
-                .collect(),
-        );
+                .reports
+                .extend(sessions.values().map(|(it, _)| it.report()));
+            let (mirrors, now_ms) = (known.mirrors.iter(), local.now().wall_ms);
+            host.publish(
+                mirrors
+                    .map(|it| (it, Summary::of_mirror(&known, &it.name, now_ms)))
+                    .collect(),
+            );
+        }
         H::Runtime::sleep(interval::<H>(&known.topics)).await;
     }
 }
 
-/// It grows with the partitions, which bounds the load on the controllers of both clusters.
+/// It grows with the topics and partitions, which bounds the load on both clusters and on their link.
 pub(crate) fn interval<H: Host>(topics: &[MirroredTopic]) -> Duration {
-    H::INTERVAL
-        + Duration::from_micros(500)
-            * topics
-                .iter()
-                .map(|it| it.partitions.len() as u32)
-                .sum::<u32>()
+    let entries = topics.iter().map(|it| 1 + it.partitions.len() as u32);
+    H::INTERVAL + Duration::from_micros(500) * entries.sum::<u32>()
 }

@@ -6,11 +6,14 @@ use std::rc::Rc;
 use highwater_base::mutants::mutant;
 use highwater_base::{Now, TopicId};
 use highwater_client::ClientError;
+use highwater_client::group::TopicPartition;
 use highwater_meta::mirror::{Checkpoint, Key, Loss, Progress};
 use highwater_wire::fetch::PartitionData;
 
 use crate::MirrorError;
 use crate::batches::{Converter, Position};
+use crate::history::Starts;
+use crate::turns::Turn;
 
 /// A gap at the end waits this long for a record that covers it.
 const GAP_WAIT_MS: u64 = 200;
@@ -34,6 +37,14 @@ pub(crate) struct Identity {
     pub source_epoch: i32,
     /// Only of a compacted topic.
     pub delete_retention_ms: Option<i64>,
+    /// A rule of the mirror lets the copy go on after a loss.
+    pub accepts_loss: bool,
+}
+
+impl Identity {
+    pub fn place(&self) -> TopicPartition {
+        TopicPartition::new(&self.topic, self.key.1)
+    }
 }
 
 /// What both leaders say before the first fetch.
@@ -41,7 +52,7 @@ pub(crate) struct Identity {
 pub(crate) struct Survey {
     pub copy: Range<i64>,
     pub source_start: i64,
-    /// The response to `EpochEnd` for the epoch of the checkpoint.
+    /// The response to `EpochEnds` for the epoch of the checkpoint.
     pub epoch_end: Option<(i32, i64)>,
 }
 
@@ -57,12 +68,14 @@ pub(crate) struct Cursor {
     pub retry_at_ns: u64,
     /// It is fetched alone.
     pub is_suspect: bool,
-    /// The log starts of the copy and of the source.
-    pub start: i64,
-    pub source_start: i64,
-    /// The copy did not take the source's last deletion, because of its own retention or its floor.
-    pub defers_deletion: bool,
-    /// A time, and where the source ended then.
+    pub turn: Turn,
+    /// The starts that `progress.history` is about.
+    pub judged_starts: Option<Starts>,
+    /// The log start of the copy at the last survey.
+    start: i64,
+    /// The log start, the last stable offset and the high-water mark in the last row since then.
+    source_bounds: Option<[i64; 3]>,
+    /// A time, and the source's high-water mark at that time or later.
     target: Option<(i64, i64)>,
     gap_due_ns: Option<u64>,
     backoff_ms: u64,
@@ -142,6 +155,7 @@ impl Cursor {
         }: Survey,
     ) {
         (self.start, self.progress.end, self.target) = (copy.start, Some(copy.end), None);
+        self.source_bounds = None;
         let is_new = copy.is_empty() && self.checkpoint.current_ms == 0;
         if let Some(why) = self
             .checkpoint
@@ -151,11 +165,13 @@ impl Cursor {
         {
             return self.stop(Loss::None, why);
         }
-        if source_start > copy.end
-            && !is_new
-            && self.checkpoint.loss != Loss::Accepted
-            && !mutant("X09")
-        {
+        let has_lost = source_start > copy.end && !is_new && self.checkpoint.loss != Loss::Accepted;
+        if has_lost && self.identity.accepts_loss {
+            self.progress.skipped = self
+                .progress
+                .skipped
+                .saturating_add(source_start - copy.end);
+        } else if has_lost && !mutant("X09") {
             return self.stop(
                 Loss::Found,
                 format!(
@@ -175,10 +191,21 @@ impl Cursor {
         });
     }
 
-    /// Returns the batches to append for a row of a fetch.
+    /// The row that a session leaves out, because nothing has changed.
+    pub fn last_row(&self) -> Option<PartitionData<'static>> {
+        let [log_start_offset, last_stable_offset, high_watermark] = self.source_bounds?;
+        Some(PartitionData {
+            log_start_offset,
+            last_stable_offset,
+            high_watermark,
+            ..Default::default()
+        })
+    }
+
+    /// Returns the batches to append for a row of a fetch that was sent at `asked_ms`.
     pub fn fetched(
         &mut self,
-        now: Now,
+        (now, asked_ms): (Now, i64),
         row: &PartitionData<'_>,
         converter: &mut Converter,
     ) -> Result<Vec<Vec<u8>>, MirrorError> {
@@ -188,8 +215,18 @@ impl Cursor {
         ClientError::check(&self.identity.topic, row.error_code, None)
             .map_err(MirrorError::Source)?;
         let (from, end) = (position.read, row.last_stable_offset.max(0));
-        (self.source_start, self.progress.source_end) = (row.log_start_offset, Some(end));
-        self.target.get_or_insert((now.wall_ms, end));
+        // The records behind an open transaction are acknowledged too, so the copy is complete only with
+        // them.
+        let high = if mutant("X35") {
+            end
+        } else {
+            row.high_watermark.max(end)
+        };
+        self.source_bounds = Some([row.log_start_offset, end, high]);
+        self.progress.source_end = Some(end);
+        self.progress.source_high = Some(high);
+        self.target.get_or_insert((asked_ms, high));
+
         let mut found = converter.convert(row, &mut position, end).map_err(|why| {
             MirrorError::Other(format!(
                 "the source's batch at offset {from} cannot be copied: {why}; the copy waits \
@@ -228,6 +265,7 @@ impl Cursor {
 
     fn may_miss_tombstones(&self, now: Now) -> bool {
         self.checkpoint.loss != Loss::Accepted
+            && !self.identity.accepts_loss
             && self
                 .identity
                 .delete_retention_ms
@@ -248,7 +286,8 @@ impl Cursor {
         self.progress.problem.clear();
         self.backoff_ms = 0;
         if let Some((at_ms, _)) = self.target.take_if(|(_, end)| *end <= written) {
-            self.progress.current_ms = at_ms;
+            self.progress.current_ms = self.progress.current_ms.max(at_ms);
+            self.progress.complete_ms = at_ms;
             let (least_ms, most_ms) = SAVE_INTERVAL_MS;
             let interval_ms = self
                 .identity

@@ -1,12 +1,15 @@
 //! Collects the pages in which a cluster describes its mirrors. That cluster may be a faulty source.
 
+use std::collections::BTreeSet;
+
 use highwater_client::ClientError;
 use highwater_client::calls::Target;
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
 use highwater_meta::change::Changed;
-use highwater_meta::mirror::{Description, PAGE_MAX, Step};
+use highwater_meta::mirror::{Description, MirroredTopic, PAGE_MAX, Phase, Step};
 
+use crate::MirrorError;
 use crate::calls::Request;
 
 /// Twice the default of `partitions_max`.
@@ -33,6 +36,7 @@ impl Pages {
         }
         (all.mirrors, all.next) = (page.mirrors, page.next);
         all.notes.extend(page.notes);
+        all.reports.extend(page.reports);
         for topic in page.topics {
             match all
                 .topics
@@ -69,6 +73,21 @@ pub async fn describe<R: Runtime>(
         })?;
     }
     Ok(pages.all)
+}
+
+/// The topics with these names, or all, that are not released yet.
+pub fn chosen(all: &Description, names: &[String]) -> Result<Vec<MirroredTopic>, MirrorError> {
+    let known = BTreeSet::from_iter(all.topics.iter().map(|it| &it.link.topic));
+    if let Some(name) = names.iter().find(|name| !known.contains(name)) {
+        return Err(MirrorError::Other(format!(
+            "the mirror has no topic {name:?}; `highwater mirror describe` lists them"
+        )));
+    }
+
+    let is_chosen = |it: &&MirroredTopic| {
+        it.link.phase != Phase::Released && (names.is_empty() || names.contains(&it.link.topic))
+    };
+    Ok(all.topics.iter().filter(is_chosen).cloned().collect())
 }
 
 #[cfg(test)]

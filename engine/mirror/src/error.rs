@@ -2,6 +2,7 @@
 
 use highwater_base::ErrorCode;
 use highwater_client::{ClientError, ErrorKind};
+use highwater_meta::mirror::account::{Entry, Subject, Weight};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MirrorError {
@@ -62,6 +63,50 @@ impl MirrorError {
                 format!("{subject}: {}", detail.unwrap_or(general))
             }
             _ => self.to_string(),
+        }
+    }
+
+    /// For the failure of a function that takes any client, and has got the source's.
+    pub(crate) fn at_source(self) -> MirrorError {
+        match self {
+            MirrorError::Local(error) => MirrorError::Source(error),
+            other => other,
+        }
+    }
+
+    /// A failure that ends by itself.
+    pub(crate) fn later(topic: &str, why: &str) -> MirrorError {
+        MirrorError::Local(ClientError::Broker {
+            subject: topic.into(),
+            code: ErrorCode::OffsetNotAvailable,
+            detail: Some(why.into()),
+        })
+    }
+
+    /// The entry of an account for what this failure has left unknown or undone.
+    pub(crate) fn entry(&self, subject: Subject) -> Entry {
+        let (weight, is_unknown) = match self {
+            // A leader or a coordinator moves or loads, or a transaction is open.
+            _ if self.is_retriable() && !self.lasts() => (Weight::Pending, true),
+            MirrorError::Source(_) => (Weight::Fault, true),
+            MirrorError::Local(_) | MirrorError::Other(_) => (Weight::Fault, self.is_retriable()),
+        };
+        Entry {
+            is_unknown,
+            ..Entry::new(subject, weight, self.for_copier())
+        }
+    }
+
+    /// Whether a retriable failure may well stay until an operator acts.
+    fn lasts(&self) -> bool {
+        match self {
+            MirrorError::Source(it) if it.code().is_none() => {
+                !matches!(it, ClientError::NoLeader { .. })
+            }
+            MirrorError::Local(it) | MirrorError::Source(it) => {
+                it.code() == Some(ErrorCode::KafkaStorageError)
+            }
+            MirrorError::Other(_) => true,
         }
     }
 

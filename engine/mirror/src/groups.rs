@@ -1,165 +1,320 @@
-//! Copies the offsets of groups. The coordinator rejects them while a group has members here.
+//! Copies the offsets of groups.
+//!
+//! | the group's offset in this cluster | the mirror |
+//! |---|---|
+//! | is missing, or was copied | replaces it with the source's, at most the end of the copy |
+//! | was committed here | leaves it, and names the group in the account |
+//!
+//! The coordinator applies that rule itself, so a commit that races with the copy stays too.
 
-use std::collections::BTreeMap;
+mod settings;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
-use highwater_client::ClientError;
-use highwater_client::calls::{
-    CommittedOffset, FetchShareOffsets, ListedGroup, OffsetCommit, OffsetFetch, ResetShareOffsets,
-};
+use highwater_client::calls::CommittedOffset;
 use highwater_client::driver::Runtime;
-use highwater_client::driver::any_runtime::Client;
 use highwater_client::group::TopicPartition;
+use highwater_meta::mirror::account::{Entry, Subject, Weight};
 
 use crate::MirrorError;
+use crate::bulk::groups::{self, Group, Offsets, Standing};
+use crate::bulk::{pipelined, take};
 use crate::sites::Sites;
 use crate::topics::Selection;
 
 /// The acknowledged end of each copy.
 pub(crate) type Ends = BTreeMap<TopicPartition, i64>;
 
-pub(crate) type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
-
-fn is_queue(group: &ListedGroup) -> bool {
-    group.kind.eq_ignore_ascii_case("share")
+/// A selected group of the source with offsets in the copies.
+#[derive(Debug)]
+pub(crate) struct Pair {
+    /// With its coordinator in this cluster.
+    pub here: Group,
+    pub theirs: Offsets,
+    pub ours: Standing,
+    /// The offsets that it lacks here.
+    pub missing: Offsets,
 }
 
-pub(crate) async fn offsets_of<R: Runtime>(
-    client: &Client<R>,
-    it: &ListedGroup,
-    require_stable: bool,
-) -> Result<Offsets, ClientError> {
-    let group = it.group.clone();
-    let found = if is_queue(it) {
-        client
-            .call_coordinator(&it.group, &FetchShareOffsets { group })
-            .await
-            .map(|all| {
-                all.into_iter()
-                    .map(|(at, it)| (at, CommittedOffset::at(it.start)))
-                    .collect()
-            })
-    } else {
-        client
-            .call_coordinator(
-                &it.group,
-                &OffsetFetch {
-                    group,
-                    partitions: None,
-                    require_stable,
-                },
-            )
-            .await
-    };
-    found.or_else(|it| {
-        if it.code() == Some(ErrorCode::GroupIdNotFound) {
-            Ok(Offsets::new())
+/// The groups of both clusters at one moment.
+#[derive(Debug, Default)]
+pub(crate) struct GroupSurvey {
+    /// All selected groups of the source, with their coordinators there.
+    pub listed: Vec<Group>,
+    pub pairs: Vec<Pair>,
+    pub entries: Vec<Entry>,
+}
+
+fn missing(theirs: &Offsets, ours: &Standing, ends: &Ends) -> Offsets {
+    let wanted = theirs.iter().filter_map(|(at, committed)| {
+        let end = *ends.get(at)?;
+        let offset = if mutant("X04") {
+            committed.offset
         } else {
-            Err(it)
+            committed.offset.min(end)
+        };
+        Some((
+            at.clone(),
+            CommittedOffset {
+                offset,
+                ..committed.clone()
+            },
+        ))
+    });
+    let is_kept = |at: &TopicPartition| ours.local.contains(at) && !mutant("X30");
+    wanted
+        .filter(|(at, it)| !is_kept(at) && ours.offsets.get(at) != Some(it))
+        .collect()
+}
+
+impl Pair {
+    /// The entries of the topics in which the group has committed here, or cannot get its offsets.
+    fn entries(&self, ends: &Ends) -> Vec<Entry> {
+        // By topic, the offsets that the group has read only at the source.
+        let mut behind = BTreeMap::<&str, i64>::new();
+        for at in &self.ours.local {
+            let theirs = self.theirs.get(at).zip(ends.get(at));
+            let ahead = theirs.map_or(0, |(it, end)| {
+                it.offset.min(*end) - self.ours.offsets[at].offset
+            });
+            let sum = behind.entry(&at.topic).or_default();
+            *sum = sum.saturating_add(ahead.max(0));
         }
-    })
+
+        let mut entries = Vec::from_iter(behind.iter().map(|(topic, count)| {
+            let entry = match count {
+                0 => note("it has committed here, and keeps those offsets"),
+                _ if self.here.may_have_members => note("it runs here, and repeats records that it has \
+                                                         read at the source"),
+                _ => fault(format!(
+                    "it has committed in both clusters, and would repeat {count} records that it has \
+                     read at the source; to take the source's offsets, delete its offsets here"
+                )),
+            };
+            entry.of_topic(topic)
+        }));
+
+        let unmoved = BTreeSet::from_iter(self.missing.keys().map(|at| &at.topic[..]));
+        if self.here.may_have_members {
+            let held_back = unmoved
+                .into_iter()
+                .filter(|topic| !behind.contains_key(topic));
+            entries.extend(held_back.map(|topic| has_members_here().of_topic(topic)));
+        }
+        entries
+            .into_iter()
+            .map(|it| it.of_group(&self.here.name))
+            .collect()
+    }
+}
+
+fn note(text: &str) -> Entry {
+    Entry::new(Subject::Groups, Weight::Note, text)
+}
+
+fn fault(text: impl Into<String>) -> Entry {
+    Entry::new(Subject::Groups, Weight::Fault, text)
+}
+
+fn has_members_here() -> Entry {
+    fault(
+        "it has members here, so its offsets are not copied; stop them, or leave it out of --groups",
+    )
 }
 
 impl<R: Runtime> Sites<R> {
-    /// The selected groups, and why there may be more.
+    /// The selected groups of the source, and why there may be more.
     pub(crate) async fn source_groups(
         &self,
-    ) -> Result<(Vec<ListedGroup>, Vec<String>), MirrorError> {
-        let (selection, mut problems) = (Selection::of(&self.mirror)?, Vec::new());
+    ) -> Result<(Vec<Group>, Vec<MirrorError>), MirrorError> {
+        let selection = Selection::of(&self.mirror)?;
         if self.mirror.groups.is_empty() {
             return Ok(Default::default());
         }
-        let (all, is_complete) = self
-            .source
-            .list_reachable_groups(&[], |_, it| {
-                problems.push(MirrorError::Source(it).to_string())
-            })
-            .await
-            .map_err(MirrorError::Source)?;
-        problems
-            .extend((!is_complete).then(|| "the source cannot read some of its groups".to_owned()));
+
+        let (all, errors) = groups::list(&self.source).await;
+        let selected = all.into_values().filter(|it| selection.has_group(&it.name));
         Ok((
-            all.into_values()
-                .filter(|it| selection.groups.matches(&it.group))
-                .collect(),
-            problems,
+            selected.collect(),
+            errors.into_iter().map(MirrorError::Source).collect(),
         ))
     }
 
-    /// The source's offsets that the group lacks here, at most the `ends`.
-    pub(crate) async fn missing_offsets(
+    /// Compares the groups whose coordinators in this cluster are wanted, in the topics of `ends`.
+    ///
+    /// With `is_final`, offsets in open transactions of the source count as unknown.
+    pub(crate) async fn survey_groups(
         &self,
-        group: &ListedGroup,
         ends: &Ends,
+        is_coordinator_wanted: impl Fn(i32) -> bool,
         is_final: bool,
-    ) -> Result<Offsets, MirrorError> {
-        let mut offsets = offsets_of(&self.source, group, is_final)
-            .await
-            .map_err(MirrorError::Source)?;
-        offsets.retain(|at, _| ends.contains_key(at));
-        if !offsets.is_empty() {
-            let known = offsets_of(&self.local, group, false).await?;
-            offsets.retain(|at, it| {
-                it.leader_epoch = -1;
-                if !mutant("X04") {
-                    it.offset = it.offset.min(ends[at]);
+    ) -> Result<GroupSurvey, MirrorError> {
+        let (listed, errors) = self.source_groups().await?;
+        let mut entries = Vec::from_iter(errors.iter().map(|it| it.entry(Subject::Groups)));
+        let mut failed = |group: &str, error: MirrorError| {
+            entries.push(error.entry(Subject::Groups).of_group(group));
+        };
+
+        let names = Vec::from_iter(listed.iter().map(|it| it.name.clone()));
+        let mut coordinators = groups::coordinators(&self.local, names).await;
+        let (mut there, mut coordinated) = (Vec::new(), Vec::new());
+        for group in &listed {
+            match take(&mut coordinators, &group.name) {
+                Ok(coordinator) if is_coordinator_wanted(coordinator) => {
+                    there.push(group);
+                    coordinated.push(Group {
+                        coordinator,
+                        ..group.clone()
+                    });
                 }
-                known.get(at).is_none_or(|known| {
-                    (known.offset, &known.metadata) != (it.offset, &it.metadata)
-                })
-            });
+                Ok(_) => {}
+                Err(error) => failed(&group.name, error.into()),
+            }
         }
-        Ok(offsets)
+
+        let topics = BTreeSet::from_iter(ends.keys().map(|at| &at.topic[..]));
+        let is_copy = |topic: &str| topics.contains(topic);
+        let mut theirs = groups::offsets(&self.source, there, &is_copy, is_final).await;
+        theirs.retain(|_, it| !it.as_ref().is_ok_and(|it| it.offsets.is_empty()));
+        coordinated.retain(|it| theirs.contains_key(&it.name));
+        let mut ours = groups::offsets(&self.local, &coordinated, &is_copy, false).await;
+        // A group that cannot be listed counts as one without members, and its commit then decides.
+        let known = match coordinated.is_empty() {
+            true => BTreeMap::new(),
+            false => groups::list(&self.local).await.0,
+        };
+
+        let mut pairs = Vec::new();
+        for group in &coordinated {
+            let theirs = take(&mut theirs, &group.name).map_err(MirrorError::Source);
+            match theirs.and_then(|theirs| Ok((theirs.offsets, take(&mut ours, &group.name)?))) {
+                Ok((theirs, ours)) => pairs.push(Pair {
+                    here: Group {
+                        may_have_members: known
+                            .get(&group.name)
+                            .is_some_and(|it| it.may_have_members),
+                        ..group.clone()
+                    },
+                    missing: missing(&theirs, &ours, ends),
+                    theirs,
+                    ours,
+                }),
+                Err(error) => failed(&group.name, error),
+            }
+        }
+
+        entries.extend(pairs.iter().flat_map(|pair| pair.entries(ends)));
+        Ok(GroupSurvey {
+            listed,
+            pairs,
+            entries,
+        })
     }
 
-    pub(crate) async fn commit(
-        &self,
-        it: &ListedGroup,
-        offsets: Offsets,
-    ) -> Result<(), MirrorError> {
-        let group = it.group.clone();
-        let result = if offsets.is_empty() {
-            Ok(())
-        } else if is_queue(it) {
-            self.local
-                .call_coordinator(
-                    &it.group,
-                    &ResetShareOffsets {
-                        group,
-                        offsets: offsets
-                            .into_iter()
-                            .map(|(at, it)| (at, it.offset))
-                            .collect(),
-                    },
-                )
+    /// Commits the missing offsets of the groups without members. Returns the entries of those that fail.
+    pub(crate) async fn copy_offsets(&self, pairs: &[Pair]) -> Vec<Entry> {
+        let due = pairs
+            .iter()
+            .filter(|it| !it.missing.is_empty() && !it.here.may_have_members);
+        let failures = pipelined(due, async |pair: &Pair| {
+            let error = groups::commit(&self.local, &pair.here, pair.missing.clone())
                 .await
-        } else {
-            self.local
-                .call_coordinator(
-                    &it.group,
-                    &OffsetCommit {
-                        group,
-                        generation: -1,
-                        member_id: String::new(),
-                        instance_id: None,
-                        offsets,
-                    },
-                )
+                .err()?;
+            let entry = match groups::has_members(&error) {
+                true => has_members_here(),
+                false => MirrorError::Local(error).entry(Subject::Groups),
+            };
+            Some(entry.of_group(&pair.here.name))
+        });
+        failures.await.into_iter().flatten().collect()
+    }
+
+    /// The entries of the groups whose missing offsets this client may not commit. It changes nothing.
+    pub(crate) async fn check_commits(&self, pairs: &[Pair]) -> Vec<Entry> {
+        // A reset would create a share group, whatever it names.
+        let due = pairs
+            .iter()
+            .filter(|it| !it.missing.is_empty() && !it.here.is_queue());
+        let failures = pipelined(due, async |pair: &Pair| {
+            // The broker checks the rights before it finds that no partition has this index.
+            let nowhere = pair
+                .missing
+                .iter()
+                .map(|(at, it)| (TopicPartition::new(&at.topic, -1), it.clone()));
+            let error = groups::commit(&self.local, &pair.here, nowhere.collect())
                 .await
-                .and_then(|it| it.into_values().collect())
+                .err()?;
+            (error.code() != Some(ErrorCode::UnknownTopicOrPartition)).then(|| {
+                MirrorError::Local(error)
+                    .entry(Subject::Groups)
+                    .of_group(&pair.here.name)
+            })
+        });
+        failures.await.into_iter().flatten().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const END: i64 = 100;
+
+    fn orders(partition: i32) -> TopicPartition {
+        TopicPartition::new("orders", partition)
+    }
+
+    /// The offset that the mirror commits, and the weight of its entry.
+    fn judge(
+        theirs: i64,
+        ours: Option<i64>,
+        is_local: bool,
+        has_members: bool,
+    ) -> (Option<i64>, Option<Weight>) {
+        let offsets = |offset: Option<i64>| {
+            Offsets::from_iter(offset.map(|it| (orders(0), CommittedOffset::at(it))))
         };
-        result.map_err(|it| match it.code() {
-            Some(
-                ErrorCode::UnknownMemberId
-                | ErrorCode::NonEmptyGroup
-                | ErrorCode::RebalanceInProgress,
-            ) => MirrorError::Other(
-                "it has members here, so its offsets are not copied; stop them, or leave it out \
-                 of --groups"
-                    .into(),
-            ),
-            _ => it.into(),
-        })
+        let (theirs, ends) = (offsets(Some(theirs)), Ends::from([(orders(0), END)]));
+        let ours = Standing {
+            offsets: offsets(ours),
+            local: is_local.then(|| orders(0)).into_iter().collect(),
+        };
+        let pair = Pair {
+            here: Group {
+                may_have_members: has_members,
+                ..Group::default()
+            },
+            missing: missing(&theirs, &ours, &ends),
+            theirs,
+            ours,
+        };
+        let weight = pair.entries(&ends).pop().map(|it| it.weight);
+        (pair.missing.get(&orders(0)).map(|it| it.offset), weight)
+    }
+
+    #[test]
+    fn a_copied_offset_follows_the_source_in_both_directions_up_to_the_end() {
+        assert_eq!(judge(50, None, false, false), (Some(50), None));
+        assert_eq!(judge(20, Some(50), false, false), (Some(20), None));
+        assert_eq!(judge(500, Some(50), false, false), (Some(END), None));
+        assert_eq!(judge(500, Some(END), false, false), (None, None));
+    }
+
+    #[test]
+    fn a_local_offset_stays_and_is_a_fault_only_if_nobody_works_off_its_lag() {
+        assert_eq!(judge(50, Some(70), true, false), (None, Some(Weight::Note)));
+        assert_eq!(judge(50, Some(10), true, true), (None, Some(Weight::Note)));
+        assert_eq!(
+            judge(50, Some(10), true, false),
+            (None, Some(Weight::Fault))
+        );
+    }
+
+    #[test]
+    fn members_that_keep_an_offset_out_are_a_fault() {
+        assert_eq!(judge(50, Some(10), false, true).1, Some(Weight::Fault));
+        assert_eq!(judge(50, Some(50), false, true).1, None);
     }
 }

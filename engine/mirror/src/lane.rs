@@ -1,153 +1,120 @@
 //! Copies from one broker of the source to this node. It fetches while it appends the previous response.
 
+mod opening;
+
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join;
-use futures_util::{StreamExt, stream};
 use highwater_base::Now;
 use highwater_client::ClientError;
-use highwater_client::calls::OffsetSpec;
 use highwater_client::driver::Runtime;
 use highwater_meta::mirror::Step;
-use highwater_wire::fetch::PartitionData;
 
 use crate::MirrorError;
 use crate::appending::{Run, append};
 use crate::batches::Converter;
-use crate::calls::{Bound, EpochEnd, OwnedLink, fetch, rows_of};
+use crate::calls::OwnedLink;
 use crate::copier::Host;
-use crate::cursor::{Cursor, Identity, Survey};
+use crate::cursor::Cursor;
+use crate::fetching::{Fetcher, Row, Wanted};
 use crate::session::{Session, Shared};
-use crate::sites::{CALLS_AT_ONCE, Sites};
+use crate::sites::{Sites, change_in_pages};
+use crate::team::Share;
+use crate::turns::Turns;
 
 const PAUSE: Duration = Duration::from_millis(100);
 const RECONNECT: Duration = Duration::from_millis(500);
-const WINDOW_BYTES_MAX: usize = 128 << 20;
 
 /// Batches to append, and the cursor of each run.
 type Pending = (Vec<Shared>, Vec<Run>);
 
 struct Lane<'a, H: Host> {
     session: &'a Session<H>,
-    sites: &'a Sites<H::Runtime>,
+    sites: Sites<H::Runtime>,
     broker: i32,
     local: OwnedLink,
     source: OwnedLink,
 }
 
-pub(crate) async fn run<H: Host>(session: Rc<Session<H>>, sites: Sites<H::Runtime>, broker: i32) {
-    let _counted = Rc::downgrade(&session.lane_counter);
-    let limit = session.host.memory_bytes() / 2;
+pub(crate) async fn run<H: Host>(session: Rc<Session<H>>, broker: i32) {
+    let mut share = Share::new(session.host.team());
     loop {
+        // Each attempt takes the session's newest client, and so its newest credentials.
+        let Some(sites) = session.sites() else {
+            H::Runtime::sleep(RECONNECT).await;
+            continue;
+        };
         let attempt = async {
-            let source = OwnedLink(
-                sites
-                    .source
-                    .dedicated_link(Some(broker), limit)
-                    .await
-                    .map_err(MirrorError::Source)?,
-            );
-            let local = OwnedLink(sites.local.dedicated_link(None, limit).await?);
-            Lane {
-                session: &session,
-                sites: &sites,
-                broker,
-                local,
-                source,
-            }
-            .copy(Converter::new(limit))
-            .await
+            Lane::connect(&session, sites, broker)
+                .await?
+                .copy(&mut share)
+                .await
         };
         let Err(error) = attempt.await else { continue };
-        session
-            .cursors_at(broker)
-            .iter()
-            .for_each(|it| it.borrow_mut().fail(sites.local.now(), &error));
+
+        for cursor in session.cursors_at(broker) {
+            cursor.borrow_mut().fail(session.now(), &error);
+        }
+        share.window(false);
         H::Runtime::sleep(RECONNECT).await;
     }
 }
 
-impl<H: Host> Lane<'_, H> {
-    fn now(&self) -> Now {
-        self.sites.local.now()
-    }
-
-    async fn survey(&self, it: &Identity, epoch: Option<i32>) -> Result<Survey, MirrorError> {
-        let (Sites { local, source, .. }, (_, partition)) = (self.sites, it.key);
-        let [start, end] = [OffsetSpec::Beginning, OffsetSpec::End]
-            .map(|spec| Bound::new(&it.topic, partition, spec));
-        let copy =
-            local.call_on(&self.local.0, &start).await?..local.call_on(&self.local.0, &end).await?;
-        let epoch_end = match epoch.filter(|_| it.source_epoch >= 0) {
-            Some(epoch) => Some(
-                source
-                    .call_on(
-                        &self.source.0,
-                        &EpochEnd {
-                            topic: &it.topic,
-                            partition,
-                            leader_epoch: it.source_epoch,
-                            epoch,
-                        },
-                    )
-                    .await
-                    .map_err(MirrorError::Source)?,
-            ),
-            None => None,
-        };
-        Ok(Survey {
-            copy,
-            epoch_end,
-            source_start: source
-                .call_on(&self.source.0, &start)
-                .await
-                .map_err(MirrorError::Source)?,
+impl<'a, H: Host> Lane<'a, H> {
+    async fn connect(
+        session: &'a Session<H>,
+        sites: Sites<H::Runtime>,
+        broker: i32,
+    ) -> Result<Self, MirrorError> {
+        let limit = session.host.team().batch_bytes_max();
+        let source = sites.source.dedicated_link(Some(broker), limit).await;
+        let source = OwnedLink(source.map_err(MirrorError::Source)?);
+        let local = OwnedLink(sites.local.dedicated_link(None, limit).await?);
+        Ok(Lane {
+            session,
+            sites,
+            broker,
+            local,
+            source,
         })
     }
 
-    async fn begin(&self, cursor: &Shared) {
-        let (identity, epoch) = (
-            Rc::clone(&cursor.borrow().identity),
-            cursor.borrow().checkpoint.epoch,
-        );
-        match self.survey(&identity, epoch).await {
-            Ok(_) if cursor.borrow().checkpoint.epoch != epoch => {}
-            Ok(survey) => cursor.borrow_mut().begin(self.now(), survey),
-            Err(error) => cursor.borrow_mut().fail(self.now(), &error),
-        }
+    fn now(&self) -> Now {
+        self.session.now()
     }
 
     async fn save(&self, cursors: &[Shared]) -> Result<(), MirrorError> {
-        let dirty = Vec::from_iter(
-            cursors
-                .iter()
-                .map(|it| it.borrow())
-                .filter(|it| it.is_dirty)
-                .map(|it| (it.identity.key, it.checkpoint.clone())),
-        );
-        crate::sites::change_in_pages(
+        let dirty = cursors
+            .iter()
+            .map(|it| it.borrow())
+            .filter(|it| it.is_dirty);
+        let dirty = Vec::from_iter(dirty.map(|it| (it.identity.key, it.checkpoint.clone())));
+        change_in_pages(
             &self.sites.local,
             &self.sites.mirror.name,
             &dirty,
             Step::Checkpoints,
         )
         .await?;
-        cursors
-            .iter()
-            .for_each(|it| it.borrow_mut().is_dirty = false);
+
+        for cursor in cursors {
+            cursor.borrow_mut().is_dirty = false;
+        }
         Ok(())
     }
 
-    /// The partitions to fetch.
+    /// The partitions that can be fetched.
     async fn ready(&self) -> Result<Vec<Shared>, MirrorError> {
         let (mut cursors, now) = (self.session.cursors_at(self.broker), self.now());
         let is_due = |it: &Cursor| {
             it.position.is_none() && it.checkpoint.stop.is_empty() && now.reached(it.retry_at_ns)
         };
-        stream::iter(cursors.iter().filter(|it| is_due(&it.borrow())))
-            .for_each_concurrent(CALLS_AT_ONCE, |it| self.begin(it))
-            .await;
+        let due = Vec::from_iter(cursors.iter().filter(|it| is_due(&it.borrow())).cloned());
+        if !due.is_empty() {
+            self.open(&due).await;
+        }
+
         self.save(&cursors).await?;
         cursors.retain(|it| it.borrow().position.is_some());
         Ok(cursors)
@@ -164,34 +131,29 @@ impl<H: Host> Lane<'_, H> {
         Ok(())
     }
 
-    /// A lane holds a response, its batches, those of the previous one, and a request.
-    fn window(&self) -> usize {
-        let share =
-            (self.session.host.memory_bytes() / 4 / Rc::weak_count(&self.session.lane_counter))
-                .min(WINDOW_BYTES_MAX);
+    fn window(&self, share: &mut Share, cursors: &[Shared]) -> usize {
+        let bytes = share.window(cursors.iter().any(|it| it.borrow().turn.is_backlog()));
         match self.sites.mirror.bytes_per_second {
-            0 => share,
-            rate => share.min(rate as usize / 10 + 1),
+            0 => bytes,
+            rate => bytes.min(rate as usize / 10 + 1),
         }
     }
 
     async fn throttle(&self, bytes: usize) {
-        if let Some(cost_ns) =
-            (bytes as u64 * 1_000_000_000).checked_div(self.sites.mirror.bytes_per_second)
+        let (team, mirror) = (self.session.host.team(), &self.sites.mirror);
+        // A fetch without records must not wait for the bytes of other lanes.
+        if bytes > 0
+            && let delay_ns @ 1.. = team.delay_ns(&mirror.name, bytes, mirror.bytes_per_second)
         {
-            let (free_at_ns, now_ns) = (&self.session.free_at_ns, self.now().monotonic_ns);
-            let due_ns = free_at_ns.replace(free_at_ns.get().max(now_ns) + cost_ns);
-            if due_ns > now_ns {
-                H::Runtime::sleep(Duration::from_nanos(due_ns - now_ns)).await;
-            }
+            H::Runtime::sleep(Duration::from_nanos(delay_ns)).await;
         }
     }
 
     /// A response was too large or invalid. Its partitions are fetched one by one, to find the cause.
     fn suspect(&self, cursors: &[Shared], error: ClientError) {
-        cursors
-            .iter()
-            .for_each(|it| it.borrow_mut().is_suspect = true);
+        for cursor in cursors {
+            cursor.borrow_mut().is_suspect = true;
+        }
         if let [only] = cursors {
             only.borrow_mut()
                 .fail(self.now(), &MirrorError::Source(error));
@@ -199,76 +161,98 @@ impl<H: Host> Lane<'_, H> {
     }
 
     /// Passes a response to its cursors. Returns their batches, and the bytes that were fetched.
-    fn convert(
+    fn convert<'b>(
         &self,
-        cursors: &[Shared],
-        rows: Vec<Option<PartitionData<'_>>>,
+        rows: impl Iterator<Item = (&'b Shared, Row<'b>)>,
+        asked_ms: i64,
         converter: &mut Converter,
+        turns: &Turns,
     ) -> (Pending, usize) {
         let (now, mut pending, mut bytes) = (self.now(), Pending::default(), 0);
-        converter.room = self.window();
-        for (shared, row) in cursors.iter().zip(rows) {
+        for (shared, row) in rows {
             let mut cursor = shared.borrow_mut();
             cursor.is_suspect = false;
-            bytes += row
-                .as_ref()
-                .and_then(|it| it.records)
-                .map_or(0, <[u8]>::len);
-            match row.map(|it| cursor.fetched(now, &it, converter)) {
-                Some(Ok(batches)) if !batches.is_empty() => {
+            let data = match row {
+                Row::Changed(data) => Some(data),
+                Row::Unchanged => cursor.last_row(),
+                Row::Unknown => None,
+            };
+            let Some((data, before)) = data.zip(cursor.position) else {
+                continue;
+            };
+
+            bytes += data.records.map_or(0, <[u8]>::len);
+            match cursor.fetched((now, asked_ms), &data, converter) {
+                Ok(batches) if batches.is_empty() => {}
+                Ok(batches) => {
                     pending.extend([(Rc::clone(shared), Run::new(cursor.identity.key, batches))])
                 }
-                Some(Err(error)) => cursor.fail(now, &error),
-                _ => {}
+                Err(error) => cursor.fail(now, &error),
+            }
+            if let Some(after) = cursor.position {
+                let lag = data.last_stable_offset.saturating_sub(after.read);
+                cursor.turn = turns.after(cursor.turn, after.read > before.read, lag);
             }
         }
         (pending, bytes)
     }
 
+    async fn pause(&self) -> Result<(), MirrorError> {
+        if !self.source.0.is_open() || !self.local.0.is_open() {
+            return Err(MirrorError::Other(
+                "a connection was lost; the copier reconnects".into(),
+            ));
+        }
+        H::Runtime::sleep(PAUSE).await;
+        Ok(())
+    }
+
     /// It ends when it needs new links.
-    async fn copy(&self, mut converter: Converter) -> Result<(), MirrorError> {
-        let (mut pending, mut first) = ((Vec::new(), Vec::new()), 0);
+    async fn copy(&self, share: &mut Share) -> Result<(), MirrorError> {
+        let mut converter = Converter::new(self.session.host.team().batch_bytes_max());
+        let (mut fetcher, mut turns, mut pending) =
+            (Fetcher::default(), Turns::default(), Pending::default());
         loop {
             let mut cursors = self.ready().await?;
             let storing = self.store(std::mem::take(&mut pending));
+            let window = self.window(share, &cursors);
             if cursors.is_empty() {
                 storing.await?;
-                if !self.source.0.is_open() || !self.local.0.is_open() {
-                    return Err(MirrorError::Other(
-                        "a connection was lost; the copier reconnects".into(),
-                    ));
-                }
-                H::Runtime::sleep(PAUSE).await;
+                self.pause().await?;
                 continue;
             }
+
+            // The source would not repeat the offsets of a partition that has begun anew, so the session
+            // forgets it for one fetch.
+            let count = cursors.len();
+            let is_stale =
+                |it: &Cursor| it.last_row().is_none() && fetcher.remembers(it.identity.key);
+            cursors.retain(|it| !is_stale(&it.borrow()));
             let suspect = cursors.iter().find(|it| it.borrow().is_suspect).cloned();
-            let waits = suspect.is_none();
-            cursors = suspect.map_or(cursors, |it| vec![it]);
-            // A broker fills its response in the order of the request, so the partitions take turns.
-            first = (first + 1) % cursors.len();
-            cursors.rotate_left(first);
-            let wanted = Vec::from_iter(
-                cursors
-                    .iter()
-                    .map(|it| it.borrow())
-                    .filter_map(|it| Some((Rc::clone(&it.identity), it.position?.read))),
+            let waits = suspect.is_none() && cursors.len() == count;
+            let cursors = suspect.map_or_else(
+                || turns.choose(cursors, |it| it.borrow().turn),
+                |it| vec![it],
             );
-            let (stored, response) = join(
-                storing,
-                fetch::<H::Runtime>(&self.source.0, &wanted, self.window(), waits),
-            )
-            .await;
+
+            let wanted_of =
+                |it: &Cursor| (Rc::clone(&it.identity), it.position.map_or(0, |at| at.read));
+            let wanted = Vec::<Wanted>::from_iter(cursors.iter().map(|it| wanted_of(&it.borrow())));
+            let asked_ms = self.now().wall_ms;
+            let fetching = fetcher.fetch::<H::Runtime>(&self.source.0, &wanted, window, waits);
+            let (stored, response) = join(storing, fetching).await;
             stored?;
             if let Err(error @ ClientError::Protocol { .. }) = response {
                 self.suspect(&cursors, error);
                 return Ok(());
             }
+
+            let response = response.map_err(MirrorError::Source)?;
+            let rows = cursors.iter().zip(fetcher.rows(&response, &wanted)?);
+            converter.room = window;
             let bytes;
-            (pending, bytes) = self.convert(
-                &cursors,
-                rows_of(&response.map_err(MirrorError::Source)?, &wanted)?,
-                &mut converter,
-            );
+            (pending, bytes) = self.convert(rows, asked_ms, &mut converter, &turns);
+            drop(response);
             self.save(&cursors).await?;
             self.throttle(bytes).await;
         }

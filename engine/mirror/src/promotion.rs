@@ -1,330 +1,277 @@
-//! Makes mirrored topics writable: after everything is copied, or without the source.
+//! Makes mirrored topics writable once their account has nothing that is pending or a fault.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use highwater_client::ClientError;
-use highwater_client::calls::{ListedGroup, OffsetSpec};
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
 use highwater_client::group::TopicPartition;
-use highwater_meta::mirror::{Checkpoint, Description, Loss, MirroredTopic, Phase, State, Step};
+use highwater_meta::mirror::account::{Entry, Subject, Weight};
+use highwater_meta::mirror::{
+    Checkpoint, Description, MirroredTopic, Phase, Progress, State, Step,
+};
 
 use crate::MirrorError;
-use crate::cursor::divergence;
-use crate::description::describe;
-use crate::groups::Ends;
+use crate::account::Account;
+use crate::bulk::partitions::{Bound, bounds};
+use crate::description::{chosen, describe};
+use crate::release::{Switch, planned, release, set_phase};
 use crate::security::Actor;
-use crate::sites::{
-    Sites, change, change_in_pages, epoch_end, for_partitions, offset, stable_range,
-};
-use crate::topics::original;
+use crate::sites::{Action, Sites, change_in_pages};
+use crate::survey::{Survey, places};
 
-/// The topics with these names, or all, that are not released yet.
-pub fn chosen(all: &Description, names: &[String]) -> Result<Vec<MirroredTopic>, MirrorError> {
-    if let Some(name) = names
-        .iter()
-        .find(|name| all.topics.iter().all(|it| it.link.topic != **name))
-    {
-        return Err(MirrorError::Other(format!(
-            "the mirror has no topic {name:?}; `highwater mirror describe` lists them"
-        )));
-    }
-    Ok(all
-        .topics
-        .iter()
-        .filter(|it| {
-            it.link.phase != Phase::Released && (names.is_empty() || names.contains(&it.link.topic))
-        })
-        .cloned()
-        .collect())
-}
-
-pub async fn set_phase<R: Runtime>(
-    local: &Client<R>,
-    topics: &[MirroredTopic],
-    phase: Phase,
-) -> Result<(), ClientError> {
-    let Some(first) = topics.first() else {
-        return Ok(());
-    };
-    change_in_pages(
-        local,
-        &first.link.mirror,
-        &Vec::from_iter(topics.iter().map(|it| it.link.topic.clone())),
-        |it| Step::SetPhase(it, phase),
-    )
-    .await
-}
-
-/// Where a copy ends, unless its leader is unreachable.
-#[derive(Clone, Debug)]
-pub struct End {
-    pub topic: String,
-    pub partition: i32,
-    pub offset: Option<i64>,
-    /// The last time at which it had all that the source had committed.
-    pub current_ms: Option<i64>,
-}
-
-pub async fn ends<R: Runtime>(local: &Client<R>, topics: &[MirroredTopic]) -> Vec<End> {
-    let mut all = Vec::new();
-    for MirroredTopic { link, partitions } in topics {
-        let mut offsets = local
-            .list_offsets(&link.topic, OffsetSpec::End)
-            .await
-            .unwrap_or_default();
-        all.extend(
-            (0..)
-                .zip(partitions)
-                .map(|(partition, (stored, reported))| End {
-                    topic: link.topic.clone(),
-                    partition,
-                    offset: offsets.remove(&partition).and_then(|it| it.ok()?),
-                    current_ms: Some(stored.current_ms.max(reported.current_ms))
-                        .filter(|it| *it > 0),
-                }),
-        );
-    }
-    all
-}
-
-/// Makes topics writable as they are. Without names that is all of them, and the mirror finishes.
-pub async fn release<R: Runtime>(
-    local: &Client<R>,
-    mirror: &str,
-    names: &[String],
-) -> Result<Vec<End>, MirrorError> {
-    if names.is_empty() {
-        if let Some(it) = describe(local, mirror)
-            .await?
-            .topics
-            .iter()
-            .find(|it| it.link.phase == Phase::Rewinding)
-        {
-            return Err(MirrorError::Other(format!(
-                "{} is being rewound and may be incomplete; repeat `highwater mirror create`, or \
-                 name it with --topic",
-                it.link.topic
-            )));
-        }
-        change(local, mirror, Step::SetState(State::Finished)).await?;
-    }
-    let topics = chosen(&describe(local, mirror).await?, names)?;
-    // The ends are read before any producer can move them. A batch in flight may still follow, which only
-    // makes the way back copy more.
-    let ends = ends(local, &topics).await;
-    let links = topics.iter().flat_map(|it| {
-        it.partitions
-            .iter()
-            .map(move |(stored, reported)| (&it.link, stored, reported))
-    });
-    let agreed = Vec::from_iter(
-        links
-            .zip(&ends)
-            .filter(|((link, stored, _), _)| {
-                link.phase != Phase::Rewinding
-                    && (stored.stop.is_empty() || stored.loss == Loss::Found)
-            })
-            .map(|((link, _, reported), it)| {
-                (
-                    (link.id, it.partition),
-                    Checkpoint {
-                        // Without a leader the last report counts, or all history would seem diverged.
-                        agreed_end: it.offset.or(reported.end).unwrap_or(0),
-                        current_ms: it.current_ms.unwrap_or(0),
-                        ..Checkpoint::default()
-                    },
-                )
-            }),
-    );
-    change_in_pages(local, mirror, &agreed, Step::Checkpoints).await?;
-    set_phase(local, &topics, Phase::Released).await?;
-    Ok(ends)
-}
-
-/// The source at one moment.
-#[derive(Default)]
-struct Look {
-    ends: Ends,
-    groups: Vec<ListedGroup>,
-    obstacles: Vec<String>,
+/// What an operator has asked for.
+#[derive(Clone, Debug, Default)]
+pub struct Promotion {
+    /// None stands for all, and finishes the mirror.
+    pub topics: Vec<String>,
+    /// How long the source must not change.
+    pub idle: Duration,
+    /// The subjects whose entries do not hold the promotion up.
+    pub accepted: Vec<Subject>,
+    pub is_dry_run: bool,
 }
 
 /// The result of one attempt to promote.
 #[derive(Debug)]
 pub enum Attempt {
-    Waits(Vec<String>),
-    Ready(Vec<End>),
+    /// With the whole account. [`Promotion::obstacles`] finds the reasons in it.
+    Waits(Account),
+    Ready(Switch),
+}
+
+impl Promotion {
+    #[must_use]
+    pub fn obstacles(&self, account: &Account) -> Account {
+        account.obstacles(&self.accepted)
+    }
+
+    fn account_of(&self, entries: impl IntoIterator<Item = Entry>) -> Account {
+        Account::from_iter(entries).about(&self.topics)
+    }
 }
 
 impl<R: Runtime> Sites<R> {
-    /// The source's end, and why the copy is not final.
-    async fn look_at_partition(
-        &self,
-        topic: &str,
-        at: i32,
-        checkpoint: &Checkpoint,
-    ) -> Result<(i64, Option<String>), MirrorError> {
-        let copied = offset(&self.local, topic, at, OffsetSpec::End).await?;
-        let end = offset(&self.source, topic, at, OffsetSpec::End)
-            .await
-            .map_err(MirrorError::Source)?;
-        let stable = stable_range(&self.source, topic, at)
-            .await
-            .map_err(MirrorError::Source)?
-            .end;
-        let obstacle = match checkpoint.epoch {
-            _ if !checkpoint.stop.is_empty() => Some(checkpoint.stop.clone()),
-            _ if stable < end => Some(format!(
-                "the source has an open transaction from offset {stable} on"
-            )),
-            _ if copied != end => Some(format!(
-                "the copy ends at {copied}, and the source at {end}"
-            )),
-            Some(epoch) => match epoch_end(&self.source, topic, at, epoch).await {
-                Err(ClientError::NoCommonVersion { .. }) => None,
-                found => divergence(epoch, copied, found.map_err(MirrorError::Source)?),
-            },
-            None => None,
-        };
-        Ok((end, obstacle.map(|it| format!("{topic}-{at}: {it}"))))
+    /// Fails unless this client may release the topics. An empty checkpoint changes nothing.
+    async fn check_rights(&self, topics: &[MirroredTopic]) -> Result<(), ClientError> {
+        let rows = Vec::from_iter(
+            topics
+                .iter()
+                .map(|it| ((it.link.id, 0), Checkpoint::default())),
+        );
+        change_in_pages(&self.local, &self.mirror.name, &rows, Step::Checkpoints).await
     }
 
-    async fn look(&self, topics: &[MirroredTopic]) -> Result<Look, MirrorError> {
-        let source = self
-            .source_topics(Some(
-                topics.iter().map(|it| it.link.topic.clone()).collect(),
-            ))
-            .await?;
-        let mut look = Look::default();
-        (look.groups, look.obstacles) = self.source_groups().await?;
-        for MirroredTopic { link, partitions } in topics {
-            if original(link, &source)?.partitions.len() != partitions.len()
-                || link.phase == Phase::Rewinding
-            {
-                look.obstacles.push(format!(
-                    "{} lacks partitions, or is being rewound",
-                    link.topic
-                ));
-                continue;
-            }
-            let found = for_partitions(partitions.len(), async |at| {
-                self.look_at_partition(&link.topic, at, &partitions[at as usize].0)
-                    .await
-            })
-            .await?;
-            for (at, (end, obstacle)) in (0..).zip(found) {
-                look.ends.insert(TopicPartition::new(&link.topic, at), end);
-                look.obstacles.extend(obstacle);
-            }
-        }
-        for it in look.groups.iter().filter(|it| it.state != "Empty") {
-            let group = self
-                .source
-                .describe_group(&it.group)
-                .await
-                .map_err(MirrorError::Source)?;
-            // Members have no assignment during a rebalance.
-            let mut assigned = group.members.iter().flat_map(|it| &it.assigned);
-            if assigned.any(|it| look.ends.contains_key(it)) || group.state.contains("Rebalance") {
-                look.obstacles.push(format!(
-                    "group {} has members at the source; stop them",
-                    it.group
-                ));
-            }
-        }
-        Ok(look)
-    }
-
-    /// Why the source is not as it was, or not ready.
-    async fn changes_since(
-        &self,
-        first: &Look,
-        topics: &[MirroredTopic],
-    ) -> Result<Vec<String>, MirrorError> {
-        let Look {
-            ends, obstacles, ..
-        } = self.look(topics).await?;
-        Ok(ends
+    /// The entries of the released topics whose originals have records beyond the switch, as after a
+    /// rollback.
+    async fn outgrown(&self, all: &Description) -> Vec<Entry> {
+        let mut switched_at = BTreeMap::new();
+        for topic in all
+            .topics
             .iter()
-            .filter(|(at, end)| first.ends.get(at) != Some(end))
-            .map(|(at, _)| format!("{at} still grows at the source; stop its producers"))
-            .chain(obstacles)
-            .collect())
+            .filter(|it| it.link.phase == Phase::Released)
+        {
+            // Whoever has failed over a stopped partition has given up the rest of it.
+            let ends = places(topic)
+                .zip(&topic.partitions)
+                .filter(|(_, it)| it.0.stop.is_empty());
+            switched_at.extend(ends.map(|(at, (checkpoint, _))| (at, checkpoint.agreed_end)));
+        }
+
+        // A source that has deleted a topic since has nothing to lose in it.
+        let names = BTreeSet::from_iter(switched_at.keys().map(|at| at.topic.clone()));
+        if names.is_empty() {
+            return Vec::new();
+        }
+        let source = match self.source_topics(Some(names.into_iter().collect())).await {
+            Ok(source) => source,
+            Err(error) => return vec![error.entry(Subject::Topics)],
+        };
+        let exists = |at: &&TopicPartition| {
+            source
+                .get(&at.topic)
+                .is_some_and(|it| (at.partition as usize) < it.partitions.len())
+        };
+        let asked = Vec::from_iter(switched_at.keys().filter(exists).cloned());
+
+        let text = "the source has records beyond its switch, which are not copied";
+        let entry_of = |(at, end): (TopicPartition, Result<i64, ClientError>)| {
+            let entry = match end {
+                Ok(end) if end <= switched_at[&at] => return None,
+                Ok(_) => Entry::new(Subject::Topics, Weight::Note, text),
+                Err(error) => MirrorError::Source(error).entry(Subject::Topics),
+            };
+            Some(entry.of_topic(&at.topic))
+        };
+        bounds(&self.source, &asked, Bound::End)
+            .await
+            .into_iter()
+            .filter_map(entry_of)
+            .collect()
     }
 
+    /// Stores when the copies were found to be complete, which their leaders may not have reported yet.
+    async fn report(&self, survey: &Survey) -> Result<(), ClientError> {
+        let mut rows = Vec::new();
+        for MirroredTopic { link, partitions } in &survey.topics {
+            rows.extend((0..).zip(partitions).map(|(index, (_, it))| {
+                (
+                    (link.id, index),
+                    Progress {
+                        complete_ms: it.at_ms,
+                        ..it.clone()
+                    },
+                )
+            }));
+        }
+        change_in_pages(&self.local, &self.mirror.name, &rows, Step::Report).await
+    }
+
+    /// Copies what the groups and the rights lack, while the topics are held. Returns the final account.
     async fn copy_the_rest(
         &self,
-        names: &[String],
-        first: &Look,
-        topics: &[MirroredTopic],
-    ) -> Result<Vec<String>, MirrorError> {
-        let (groups, mut obstacles) = self.source_groups().await?;
-        for it in &groups {
-            let copied = async {
-                self.commit(it, self.missing_offsets(it, &first.ends, true).await?)
-                    .await
-            };
-            obstacles.extend(
-                copied
-                    .await
-                    .err()
-                    .map(|why| format!("group {}: {}", it.group, why.for_copier())),
+        it: &Promotion,
+        before: &Survey,
+        mut entries: Vec<Entry>,
+    ) -> Result<Account, MirrorError> {
+        entries.extend(
+            self.follow_group_settings(&before.groups, Action::Apply)
+                .await,
+        );
+        entries.extend(self.copy_offsets(&before.groups.pairs).await);
+        match self.follow_security(Actor::User).await {
+            Ok(notes) => entries.extend(notes),
+            Err(error) => entries.push(error.entry(Subject::Rights)),
+        }
+
+        // Neither the source nor a late copier may have changed anything meanwhile.
+        let all = describe(&self.local, &self.mirror.name).await?;
+        let mut last = self.survey(chosen(&all, &it.topics)?).await?;
+        entries.extend(last.activity_since(before));
+        entries.append(&mut last.entries);
+        let pending = |subject, text| Entry::new(subject, Weight::Pending, text);
+        for pair in last
+            .groups
+            .pairs
+            .iter()
+            .filter(|it| !it.missing.is_empty() && !it.here.may_have_members)
+        {
+            entries.push(
+                pending(Subject::Groups, "its offsets are not copied yet")
+                    .of_group(&pair.here.name),
             );
         }
-        self.follow_security(Actor::User).await?;
-        obstacles.extend(self.changes_since(first, topics).await?);
-        if chosen(&describe(&self.local, &self.mirror.name).await?, names)?.len() > topics.len() {
-            obstacles.push("the source has a new topic".into());
+        for topic in last.topics.iter().filter(|it| it.link.phase != Phase::Held) {
+            entries.push(
+                pending(Subject::Records, "it is new, or was resumed").of_topic(&topic.link.topic),
+            );
         }
-        Ok(obstacles)
+
+        let account = it.account_of(entries);
+        if it.obstacles(&account).is_empty() {
+            self.report(&last).await?;
+        }
+        Ok(account)
     }
 
-    /// Promotes these topics or all, if the source is fully copied and stays unchanged for `quiet`.
-    pub async fn try_promote(
+    /// Two surveys, with the idle time between them. The second has the entries of the source's activity.
+    async fn watch(&self, it: &Promotion, all: &Description) -> Result<Survey, MirrorError> {
+        let topics = chosen(all, &it.topics)?;
+        self.check_rights(&topics).await?;
+        let first = self.survey(topics.clone()).await?;
+        R::sleep(it.idle).await;
+
+        let mut second = self.survey(topics).await?;
+        let activity = second.activity_since(&first);
+        second.entries.extend(activity);
+        second.entries.extend(
+            self.check_security()
+                .await
+                .err()
+                .map(|it| it.entry(Subject::Rights)),
+        );
+        Ok(second)
+    }
+
+    async fn rehearse(
         &self,
-        names: &[String],
-        quiet: Duration,
-        is_dry_run: bool,
+        it: &Promotion,
+        all: &Description,
+        outgrown: Vec<Entry>,
     ) -> Result<Attempt, MirrorError> {
-        let (name, mut obstacles) = (&self.mirror.name, Vec::new());
-        let mut all = describe(&self.local, name).await?;
+        let survey = self.watch(it, all).await?;
+        let mut entries = self.look_at_the_rest(all, &survey).await?;
+        entries.extend(outgrown);
+        entries.extend(self.check_commits(&survey.groups.pairs).await);
+
+        let account = it.account_of(entries.into_iter().chain(survey.entries));
+        Ok(match it.obstacles(&account).is_empty() {
+            true => Attempt::Ready(planned(&survey.topics, account)),
+            false => Attempt::Waits(account),
+        })
+    }
+
+    /// Promotes the topics, if the source is fully copied and stays unchanged for the idle time.
+    pub async fn try_promote(&self, it: &Promotion) -> Result<Attempt, MirrorError> {
+        let name = &self.mirror.name;
+        let all = describe(&self.local, name).await?;
         let is_finished = all
             .mirrors
             .iter()
             .any(|it| it.name == *name && it.state == State::Finished);
-        if !is_dry_run && !is_finished {
-            resume_held(&self.local, chosen(&all, names)?).await?;
-            obstacles = self.follow_topics(true).await?;
-            obstacles.retain(|it| {
-                names.is_empty()
-                    || names
-                        .iter()
-                        .any(|name| it.starts_with(&format!("topic {name}:")))
-            });
-            all = describe(&self.local, name).await?;
+        let outgrown = self.outgrown(&all).await;
+        if chosen(&all, &it.topics)?.is_empty() {
+            let stored = Switch::stored(&all, &it.topics);
+            check_repetition(it, &stored, &outgrown)?;
+            if is_finished || !it.topics.is_empty() {
+                return Ok(Attempt::Ready(stored));
+            }
         }
-        let topics = chosen(&all, names)?;
-        self.check_security().await?;
-        let first = self.look(&topics).await?;
-        R::sleep(quiet).await;
-        obstacles.extend(self.changes_since(&first, &topics).await?);
-        if !obstacles.is_empty() {
-            return Ok(Attempt::Waits(obstacles));
+        if it.is_dry_run {
+            return self.rehearse(it, &all, outgrown).await;
         }
-        if is_dry_run {
-            return Ok(Attempt::Ready(ends(&self.local, &topics).await));
+
+        resume_held(&self.local, chosen(&all, &it.topics)?).await?;
+        let mut entries = self.hidden().await;
+        entries.extend(outgrown);
+        if !is_finished {
+            entries.extend(self.follow_topics(true, Action::Apply).await?);
         }
-        set_phase(&self.local, &topics, Phase::Held).await?;
-        match self.copy_the_rest(names, &first, &topics).await {
-            Ok(obstacles) if obstacles.is_empty() => {
-                release(&self.local, name, names).await.map(Attempt::Ready)
+        let survey = self.watch(it, &describe(&self.local, name).await?).await?;
+        let account = it.account_of(entries.iter().chain(&survey.entries).cloned());
+        if !it.obstacles(&account).is_empty() {
+            return Ok(Attempt::Waits(account));
+        }
+
+        set_phase(&self.local, &survey.topics, Phase::Held).await?;
+        match self.copy_the_rest(it, &survey, entries).await {
+            Ok(account) if it.obstacles(&account).is_empty() => {
+                release(&self.local, name, &it.topics, account)
+                    .await
+                    .map(Attempt::Ready)
             }
             other => {
-                set_phase(&self.local, &topics, Phase::Copying).await?;
+                set_phase(&self.local, &survey.topics, Phase::Copying).await?;
                 other.map(Attempt::Waits)
             }
         }
+    }
+}
+
+/// A promotion that has nothing to copy must not seem to bring over what the source has got since.
+fn check_repetition(
+    it: &Promotion,
+    stored: &Switch,
+    outgrown: &[Entry],
+) -> Result<(), MirrorError> {
+    let is_new = |entry: &&Entry| !stored.account.entries().contains(entry);
+    let new = it.account_of(outgrown.iter().filter(is_new).cloned());
+    match new.sentences().first() {
+        Some(why) if !it.accepted.contains(&Subject::Topics) => Err(MirrorError::Other(format!(
+            "{why}; a promoted topic is never copied again, so migrate it anew, or pass --accept topics"
+        ))),
+        _ => Ok(()),
     }
 }
 

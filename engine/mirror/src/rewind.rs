@@ -14,12 +14,13 @@ use std::ops::Range;
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_client::ClientError;
-use highwater_client::calls::OffsetSpec;
 use highwater_client::driver::Runtime;
+use highwater_meta::mirror::account::{Entry, Subject, Weight};
 use highwater_meta::mirror::settings::{LOCAL_KEYS, RETENTION_KEYS};
 use highwater_meta::mirror::{Checkpoint, Link, MirroredTopic, Phase, Step};
 
 use crate::MirrorError;
+use crate::bulk::partitions::Bound;
 use crate::description::describe;
 use crate::sites::{Sites, change_in_pages, epoch_end, for_partitions, offset, topics_of};
 use crate::topics::{Selection, set, settings_of};
@@ -38,6 +39,8 @@ pub struct Rewind {
     pub kept: Vec<KeptSetting>,
     /// The groups that are further here than at the source, whose offsets they will get.
     pub groups_ahead: BTreeSet<String>,
+    /// Some group has offsets in the topic here.
+    has_groups: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +66,58 @@ impl Rewind {
         &self.theirs.link.topic
     }
 
+    /// What the way back changes in the topic, as entries of an account.
+    #[must_use]
+    pub fn entries(&self) -> Vec<Entry> {
+        let ranges = |all: &[Range<i64>]| {
+            let found = all
+                .iter()
+                .enumerate()
+                .filter(|(_, offsets)| !offsets.is_empty());
+            Vec::from_iter(found.map(|(index, it)| {
+                format!(
+                    "the offsets {} to {} of partition {index}",
+                    it.start,
+                    it.end - 1
+                )
+            }))
+        };
+        let diverged = ranges(&self.diverged).into_iter().map(|offsets| {
+            let text = format!(
+                "the source lacks {offsets}, which move to {}",
+                self.saved_topic()
+            );
+            Entry::new(Subject::Records, Weight::Note, text)
+        });
+        let missed = ranges(&self.missed).into_iter().map(|offsets| {
+            let text = format!(
+                "the source has deleted {offsets}; if it stops there, it goes on after `highwater \
+                 mirror resume --accept-loss`"
+            );
+            Entry::new(Subject::History, Weight::Fault, text)
+        });
+        let kept = self.kept.iter().map(
+            |KeptSetting {
+                 key,
+                 value,
+                 source_value,
+             }| {
+                Entry::new(
+                    Subject::Settings,
+                    Weight::Note,
+                    format!("{key} stays {value}; the source has {source_value}"),
+                )
+            },
+        );
+        let groups = self.groups_ahead.iter().map(|group| {
+            let text = "it goes back to its offsets at the source, unless --groups leaves it out";
+            Entry::new(Subject::Groups, Weight::Note, text).of_group(group)
+        });
+
+        let all = diverged.chain(missed).chain(kept).chain(groups);
+        all.map(|entry| entry.of_topic(self.topic())).collect()
+    }
+
     /// The topic that gets the diverged records.
     #[must_use]
     pub fn saved_topic(&self) -> String {
@@ -73,15 +128,6 @@ impl Rewind {
             u32::from_be_bytes([a, b, c, d])
         )
     }
-}
-
-fn later(topic: &str, why: &str) -> MirrorError {
-    ClientError::Broker {
-        subject: topic.into(),
-        code: ErrorCode::OffsetNotAvailable,
-        detail: Some(why.into()),
-    }
-    .into()
 }
 
 /// Gets a topic and the offsets that are left to copy into one of its partitions.
@@ -98,7 +144,7 @@ impl<R: Runtime> Sites<R> {
             let (found, end) = epoch_end(&self.local, topic, at, epoch).await?;
             agreed = if found == epoch { agreed.min(end) } else { 0 };
         }
-        let end = offset(&self.local, topic, at, OffsetSpec::End).await?;
+        let end = offset(&self.local, topic, at, Bound::End).await?;
         Ok(if mutant("X11") { end } else { agreed.min(end) }..end)
     }
 
@@ -134,7 +180,7 @@ impl<R: Runtime> Sites<R> {
     ) -> Result<Rewind, MirrorError> {
         let topic = &theirs.link.topic;
         let missed = for_partitions(diverged.len().min(theirs.partitions.len()), async |index| {
-            let start = offset(&self.source, topic, index, OffsetSpec::Beginning).await;
+            let start = offset(&self.source, topic, index, Bound::Start).await;
             start.map(|start| diverged[index as usize].start..start)
         });
         let missed = missed.await.map_err(MirrorError::Source)?;
@@ -158,6 +204,7 @@ impl<R: Runtime> Sites<R> {
             missed,
             kept: kept.collect(),
             groups_ahead: BTreeSet::new(),
+            has_groups: false,
         };
         if rewind.rebuilds() {
             self.check_rebuild(rewind.topic()).await?;
@@ -220,7 +267,7 @@ impl<R: Runtime> Sites<R> {
             .topics
             .into_iter()
             .find(|it| it.link.topic == name)
-            .ok_or_else(|| later(name, "it is not part of the mirror"))
+            .ok_or_else(|| MirrorError::later(name, "it is not part of the mirror"))
     }
 
     async fn save_checkpoints(
@@ -264,7 +311,7 @@ impl<R: Runtime> Sites<R> {
                 self.replace(it, &ours.link, &diverged, report).await?;
                 ours = self.linked(it.topic()).await?;
                 if !is_replaced(&ours) {
-                    return Err(later(it.topic(), "it is not replaced yet"));
+                    return Err(MirrorError::later(it.topic(), "it is not replaced yet"));
                 }
             }
         }
@@ -286,6 +333,9 @@ impl<R: Runtime> Sites<R> {
             {
                 checkpoint.current_ms = 0;
             }
+        }
+        if it.has_groups {
+            self.hand_over_offsets(it.topic()).await?;
         }
         self.save_checkpoints(&ours.link, checkpoints.into_iter())
             .await?;

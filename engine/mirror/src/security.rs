@@ -14,9 +14,11 @@ use highwater_client::calls::{
 };
 use highwater_client::driver::Runtime;
 use highwater_meta::mirror::PAGE_MAX;
+use highwater_meta::mirror::account::{Entry, Subject, Weight};
 use highwater_security::acl::{Acl, AclFilter, Permission};
 use highwater_security::groups::Membership;
 
+pub(crate) use self::scope::Names;
 use self::scope::{Scope, SharedPermissions};
 pub(crate) use self::survey::Actor;
 use crate::MirrorError;
@@ -75,7 +77,7 @@ impl<R: Runtime> Sites<R> {
     }
 
     /// Returns what is left to the operator.
-    pub(crate) async fn follow_security(&self, actor: Actor) -> Result<Vec<String>, MirrorError> {
+    pub(crate) async fn follow_security(&self, actor: Actor) -> Result<Vec<Entry>, MirrorError> {
         let mut notes = Vec::new();
         if self.mirror.quotas {
             self.follow_quotas(&mut notes).await?;
@@ -83,8 +85,21 @@ impl<R: Runtime> Sites<R> {
         if self.mirror.acls {
             self.follow_acls(actor, &mut notes).await?;
             notes.extend(self.missing_users().await);
+        } else if let Ok(acls @ [_, ..]) = self
+            .source
+            .call(Target::Any, &DescribeAcls(AclFilter::ALL))
+            .await
+            .as_deref()
+        {
+            notes.push(format!(
+                "the {} ACLs of the source are not copied; --acls copies those of the mirror",
+                acls.len()
+            ));
         }
-        Ok(notes)
+        Ok(notes
+            .into_iter()
+            .map(|text| Entry::new(Subject::Rights, Weight::Note, text))
+            .collect())
     }
 
     async fn follow_quotas(&self, notes: &mut Vec<String>) -> Result<(), MirrorError> {

@@ -1,43 +1,41 @@
-//! One mirror on one node: it gives each partition led here a cursor and a lane, and reports their
-//! progress.
+//! One mirror on one thread of a node: it gives each of the thread's partitions a cursor and a lane, and
+//! reports their progress.
 
-use std::cell::{Cell, RefCell};
+mod source;
+
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use futures_util::{StreamExt, stream};
-use highwater_base::TopicId;
+use highwater_base::{ErrorCode, Now, TopicId};
 use highwater_client::ClientError;
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
+use highwater_meta::mirror::account::{Entry, Report};
 use highwater_meta::mirror::{
-    COPIER_ID, Checkpoint, Definition, Description, Key, Link, MirroredTopic, NOTES_MAX, Phase,
-    Progress, State, Step, client_id,
+    COPIER_ID, Checkpoint, Definition, Description, Key, MirroredTopic, NOTES_MAX, Phase, Progress,
+    State, Step, client_id,
 };
 
+use self::source::{SourceView, Watcher};
 use crate::MirrorError;
+use crate::account::Account;
 use crate::copier::{Host, Task, connect, interval};
-use crate::cursor::{Cursor, Identity};
-use crate::sites::{CALLS_AT_ONCE, Sites, Topics, change, change_in_pages, topics_of};
-use crate::topics::{delete_retention_ms, original};
+use crate::cursor::{COPY_ANEW, Cursor, Identity};
+use crate::findings::{Duty, Findings};
+use crate::sites::{Sites, change, change_in_pages, topics_of};
+use crate::topics::{Selection, original};
 
 /// The brokers of one source that a node copies from.
 const LANES_MAX: usize = 256;
-/// In intervals.
-const SETTINGS_EVERY: u64 = 20;
-const FORGET_EVERY: u64 = 7200;
 
 pub(crate) type Shared = Rc<RefCell<Cursor>>;
 
-/// The kinds of work whose problems concern no single partition.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Duty {
-    Source,
-    Topics,
-    Settings,
-    Security,
-    Groups,
-    Deletions,
+/// A partition that this thread copies.
+struct Led<'a> {
+    topic: &'a MirroredTopic,
+    index: i32,
+    leader_epoch: i32,
 }
 
 pub(crate) struct Session<H: Host> {
@@ -45,40 +43,28 @@ pub(crate) struct Session<H: Host> {
     pub mirror: Definition,
     /// Has the node's rights, so that a mirror whose owner has none can still report that.
     local: Client<H::Runtime>,
-    /// Each lane of the node has a weak reference.
-    pub lane_counter: Rc<()>,
-    /// When the byte rate allows the next append.
-    pub free_at_ns: Cell<u64>,
+    /// The newest clients. `None` while the source is out of reach.
+    sites: RefCell<Option<Sites<H::Runtime>>>,
     /// As the controller last described them.
-    pub topics: RefCell<Rc<[MirroredTopic]>>,
-    /// The originals of those.
-    pub source: RefCell<Rc<Result<Topics, MirrorError>>>,
-    /// The source's `delete.retention.ms`, by the id of the copy.
-    retention: RefCell<BTreeMap<[u8; 16], Retention>>,
+    topics: RefCell<Rc<[MirroredTopic]>>,
     pub cursors: RefCell<BTreeMap<Key, Shared>>,
-    notes: RefCell<BTreeMap<Duty, Vec<String>>>,
+    findings: RefCell<Findings>,
 }
-
-type Retention = Result<Option<i64>, MirrorError>;
 
 impl<H: Host> Session<H> {
     pub fn start(
         host: &Rc<H>,
         local: &Client<H::Runtime>,
         mirror: &Definition,
-        lane_counter: &Rc<()>,
     ) -> (Rc<Self>, Task) {
         let session = Rc::new(Session {
             host: Rc::clone(host),
             mirror: mirror.clone(),
             local: local.clone(),
-            lane_counter: Rc::clone(lane_counter),
-            free_at_ns: Cell::new(0),
+            sites: RefCell::new(None),
             topics: Default::default(),
-            source: RefCell::new(Rc::new(Ok(Topics::new()))),
-            retention: Default::default(),
             cursors: Default::default(),
-            notes: Default::default(),
+            findings: Default::default(),
         });
         (
             Rc::clone(&session),
@@ -86,55 +72,64 @@ impl<H: Host> Session<H> {
         )
     }
 
+    pub fn now(&self) -> Now {
+        self.local.now()
+    }
+
+    /// The node's first thread has all duties that concern no single partition.
+    pub fn is_first(&self) -> bool {
+        self.host.thread() == 0
+    }
+
+    pub fn sites(&self) -> Option<Sites<H::Runtime>> {
+        self.sites.borrow().clone()
+    }
+
     pub fn topics(&self) -> Rc<[MirroredTopic]> {
         Rc::clone(&self.topics.borrow())
     }
 
     pub fn cursors_at(&self, broker: i32) -> Vec<Shared> {
-        self.cursors
-            .borrow()
-            .values()
-            .filter(|it| it.borrow().identity.source_leader == Some(broker))
-            .cloned()
-            .collect()
+        let cursors = self.cursors.borrow();
+        let is_there = |it: &&Shared| it.borrow().identity.source_leader == Some(broker);
+        cursors.values().filter(is_there).cloned().collect()
     }
 
-    pub fn note(&self, duty: Duty, result: Result<Vec<String>, MirrorError>) {
-        let mut notes = result.unwrap_or_else(|it| vec![it.for_copier()]);
-        notes.truncate(NOTES_MAX);
-        let former = self
-            .notes
+    pub fn note(&self, duty: Duty, result: Result<Vec<Entry>, MirrorError>) {
+        let faults = self
+            .findings
             .borrow_mut()
-            .insert(duty, notes.clone())
-            .unwrap_or_default();
-        notes
-            .iter()
-            .filter(|it| !former.contains(it))
-            .for_each(|note| {
-                tracing::warn!(mirror = self.mirror.name, ?note, "a mirror needs attention")
-            });
+            .add(duty, self.now().wall_ms, result);
+        for note in Account::from_iter(faults).sentences() {
+            tracing::warn!(mirror = self.mirror.name, ?note, "a mirror needs attention");
+        }
     }
 
-    /// Whether the source is out of reach, or some of its topics are not followed.
-    pub fn misses_topics(&self) -> bool {
-        let notes = self.notes.borrow();
-        [Duty::Source, Duty::Topics, Duty::Settings]
-            .iter()
-            .any(|duty| notes.get(duty).is_some_and(|it| !it.is_empty()))
+    pub fn forget(&self, duties: &[Duty]) {
+        for duty in duties {
+            self.findings.borrow_mut().forget(*duty);
+        }
+    }
+
+    pub fn has_compared_topics(&self) -> bool {
+        self.report().topics_ms.is_some()
+    }
+
+    /// This node's part of the account.
+    pub fn report(&self) -> Report {
+        let (node, at_ms) = (self.host.node_id(), self.now().wall_ms);
+        self.findings
+            .borrow()
+            .report(&self.mirror.name, node, at_ms)
     }
 
     /// Takes the controller's description, and reports to it. This never waits for the source.
     pub async fn update(&self, found: &Description) -> Result<(), ClientError> {
-        let (name, at_ms) = (&self.mirror.name, self.local.now().wall_ms);
-        self.topics.replace(
-            found
-                .topics
-                .iter()
-                .filter(|it| it.link.mirror == *name)
-                .cloned()
-                .collect(),
-        );
-        let rows = Vec::from_iter(self.cursors.borrow().iter().map(|(key, it)| {
+        let (name, at_ms) = (&self.mirror.name, self.now().wall_ms);
+        let topics = found.topics.iter().filter(|it| it.link.mirror == *name);
+        self.topics.replace(topics.cloned().collect());
+
+        let row_of = |(key, it): (&Key, &Shared)| {
             (
                 *key,
                 Progress {
@@ -142,208 +137,189 @@ impl<H: Host> Session<H> {
                     ..it.borrow().progress.clone()
                 },
             )
-        }));
+        };
+        let rows = Vec::from_iter(self.cursors.borrow().iter().map(row_of));
         change_in_pages(&self.local, name, &rows, Step::Report).await?;
-        let notes = self.notes.borrow().values().flatten().cloned().collect();
-        change(&self.local, name, Step::Notes(self.host.node_id(), notes)).await
+        if !self.is_first() {
+            return Ok(());
+        }
+
+        let report = self.report();
+        let mut notes = Account::from_iter(report.entries.iter().cloned()).sentences();
+        notes.truncate(NOTES_MAX);
+        change(&self.local, name, Step::Notes(report.node, notes)).await?;
+        match change(&self.local, name, Step::Account(report)).await {
+            // A cluster before version 6 takes only the notes.
+            Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => Ok(()),
+            result => result,
+        }
     }
 
     /// Completes the identity of a partition that can be copied.
     fn locate(
         &self,
-        link: &Link,
+        source: &SourceView,
         checkpoint: &Checkpoint,
         it: &mut Identity,
     ) -> Result<(), MirrorError> {
-        let source = self.source.borrow();
-        let topic = original(link, (**source).as_ref().map_err(Clone::clone)?)?;
+        let topics = source.topics.as_ref().map_err(Clone::clone)?;
+        let topic = original((&it.topic, it.source_id.0), topics)?;
         let partition = topic
             .partitions
             .get(it.key.1 as usize)
-            .filter(|it| it.leader.is_some())
-            .ok_or_else(|| {
-                MirrorError::Source(ClientError::NoLeader {
-                    topic: it.topic.clone(),
-                    partition: it.key.1,
-                })
-            })?;
+            .filter(|it| it.leader.is_some());
+        let partition = partition.ok_or_else(|| {
+            MirrorError::Source(ClientError::NoLeader {
+                topic: it.topic.clone(),
+                partition: it.key.1,
+            })
+        })?;
         if let Some(epoch) = checkpoint
             .epoch
             .filter(|it| (0..*it).contains(&partition.leader_epoch))
         {
             return Err(MirrorError::Other(format!(
-                "the source has leader epoch {}, but the copy has epoch {epoch}; if the source \
-                 was restored from a backup, {}",
+                "the source has leader epoch {}, but the copy has epoch {epoch}; if the source was \
+                 restored from a backup, {COPY_ANEW}",
                 partition.leader_epoch,
-                crate::cursor::COPY_ANEW
             )));
         }
+
         if self.mirror.state == State::Running
             && checkpoint.stop.is_empty()
-            && let Some(retention) = self.retention.borrow().get(&link.id)
+            && let Some(retention) = source.delete_retention.get(&it.topic)
         {
-            (it.delete_retention_ms, it.source_leader, it.source_epoch) =
-                (retention.clone()?, partition.leader, partition.leader_epoch);
+            it.delete_retention_ms = retention.clone()?;
+            it.source_leader = partition.leader;
+            it.source_epoch = partition.leader_epoch;
         }
         Ok(())
     }
 
-    fn assign(&self, topics: &[&MirroredTopic], local: &Topics) {
-        let mut former = self.cursors.take();
-        for MirroredTopic { link, partitions } in topics {
-            let placed = local
-                .get(&link.topic)
-                .filter(|it| it.id.0 == link.id)
-                .into_iter()
-                .flat_map(|it| &it.partitions);
-            for (here, (checkpoint, reported)) in placed
-                .zip(partitions)
-                .filter(|(it, _)| it.leader.is_some_and(|it| self.host.is_here(it)))
-            {
-                let key = (link.id, here.index);
-                let mut identity = Identity {
-                    topic: link.topic.clone(),
-                    key,
-                    leader_epoch: here.leader_epoch,
-                    source_id: TopicId(link.source_id),
-                    ..Identity::default()
-                };
-                let located = self.locate(link, checkpoint, &mut identity);
-                let cursor = match former.remove(&key) {
-                    Some(it) if *it.borrow().identity == identity => it,
-                    other => Rc::new(RefCell::new(Cursor::new(
-                        identity,
-                        other.map_or_else(|| reported.clone(), |it| it.borrow().progress.clone()),
-                    ))),
-                };
-                cursor.borrow_mut().follow(checkpoint);
-                if let Some(why) = cursor.borrow_mut().stop_to_report(checkpoint) {
-                    tracing::error!(
-                        topic = link.topic,
-                        partition = here.index,
-                        "a mirrored partition has stopped: {why}"
-                    );
-                }
-                if let Err(error) = located {
-                    cursor.borrow_mut().fail(self.local.now(), &error);
-                } else if cursor.borrow().identity.source_leader.is_none() {
-                    cursor.borrow_mut().progress.problem.clear();
-                }
-                self.cursors.borrow_mut().insert(key, cursor);
-            }
-        }
-    }
-
-    async fn learn_retention(
+    /// The partitions that this node leads, and that are this thread's.
+    async fn led<'a>(
         &self,
-        sites: &Sites<H::Runtime>,
-        topics: &[&MirroredTopic],
-        renews: bool,
-    ) {
-        let known = &self.retention.take();
-        let all = stream::iter(topics).map(async |it| {
-            (
-                it.link.id,
-                match known.get(&it.link.id) {
-                    Some(Ok(ms)) if !renews => Ok(*ms),
-                    _ => sites
-                        .source_settings(&it.link.topic)
-                        .await
-                        .map(|it| delete_retention_ms(&it)),
-                },
-            )
-        });
-        self.retention
-            .replace(all.buffered(CALLS_AT_ONCE).collect().await);
+        as_owner: &Client<H::Runtime>,
+        all: &'a [MirroredTopic],
+    ) -> Vec<Led<'a>> {
+        let topics = Vec::from_iter(all.iter().filter(|it| it.link.phase == Phase::Copying));
+        let names = topics.iter().map(|it| it.link.topic.clone());
+        let local = topics_of(as_owner, Some(names.collect()))
+            .await
+            .unwrap_or_default();
+
+        let mut led = Vec::new();
+        for topic in topics {
+            let placed = local
+                .get(&topic.link.topic)
+                .filter(|it| it.id.0 == topic.link.id);
+            for here in placed
+                .into_iter()
+                .flat_map(|it| &it.partitions)
+                .take(topic.partitions.len())
+            {
+                if here.leader.is_some_and(|it| self.host.is_here(it))
+                    && self.host.team().thread_of((topic.link.id, here.index)) == self.host.thread()
+                {
+                    led.push(Led {
+                        topic,
+                        index: here.index,
+                        leader_epoch: here.leader_epoch,
+                    });
+                }
+            }
+        }
+        led
     }
 
-    /// Connects anew after each failure, which also reads the credentials again.
-    async fn ask_source(
-        self: &Rc<Self>,
-        as_owner: &Client<H::Runtime>,
-        connected: &mut Option<(Sites<H::Runtime>, Task)>,
-        topics: &[&MirroredTopic],
-        round: u64,
-    ) -> Result<Topics, MirrorError> {
-        let (sites, duties) = match connected.take() {
-            Some(it) => it,
-            None => {
-                let sites = Sites {
-                    mirror: self.mirror.clone(),
-                    local: as_owner.clone(),
-                    source: self
-                        .host
-                        .connect_source(&self.mirror)
-                        .await
-                        .map_err(MirrorError::Source)?,
-                };
-                (
-                    sites.clone(),
-                    Task::spawn::<H::Runtime>(crate::duties::run(Rc::clone(self), sites)),
-                )
+    fn assign(&self, led: &[Led<'_>], source: &SourceView, selection: Option<&Selection>) {
+        let mut former = self.cursors.take();
+        for &Led {
+            topic,
+            index,
+            leader_epoch,
+        } in led
+        {
+            let (link, (checkpoint, reported)) = (&topic.link, &topic.partitions[index as usize]);
+            let key = (link.id, index);
+            let mut identity = Identity {
+                topic: link.topic.clone(),
+                key,
+                leader_epoch,
+                source_id: TopicId(link.source_id),
+                accepts_loss: selection.is_some_and(|it| it.accepts_loss(&link.topic)),
+                ..Identity::default()
+            };
+            let located = self.locate(source, checkpoint, &mut identity);
+            let shared = match former.remove(&key) {
+                Some(it) if *it.borrow().identity == identity => it,
+                other => {
+                    let progress =
+                        other.map_or_else(|| reported.clone(), |it| it.borrow().progress.clone());
+                    Rc::new(RefCell::new(Cursor::new(identity, progress)))
+                }
+            };
+
+            let mut cursor = shared.borrow_mut();
+            cursor.follow(checkpoint);
+            if let Some(why) = cursor.stop_to_report(checkpoint) {
+                tracing::error!(
+                    topic = link.topic,
+                    partition = index,
+                    "a mirrored partition has stopped: {why}"
+                );
             }
-        };
-        if (round + 1).is_multiple_of(FORGET_EVERY) {
-            sites.local.forget_topics();
-            sites.source.forget_topics();
+            if let Err(error) = located {
+                cursor.fail(self.now(), &error);
+            } else if cursor.identity.source_leader.is_none() {
+                cursor.progress.problem.clear();
+            }
+            self.cursors.borrow_mut().insert(key, Rc::clone(&shared));
         }
-        let found = sites.source_topics(names(topics)).await?;
-        self.learn_retention(&sites, topics, round.is_multiple_of(SETTINGS_EVERY))
-            .await;
-        *connected = Some((sites, duties));
-        Ok(found)
+    }
+
+    /// Runs one lane for each broker of the source that leads a partition of this thread.
+    fn adjust_lanes(self: &Rc<Self>, lanes: &mut BTreeMap<i32, Task>) {
+        let leader_of = |it: &Shared| it.borrow().identity.source_leader;
+        let brokers = BTreeSet::from_iter(self.cursors.borrow().values().filter_map(leader_of));
+        lanes.retain(|it, _| brokers.contains(it));
+
+        for broker in brokers {
+            if lanes.len() < LANES_MAX || lanes.contains_key(&broker) {
+                let lane = || Task::spawn::<H::Runtime>(crate::lane::run(Rc::clone(self), broker));
+                lanes.entry(broker).or_insert_with(lane);
+                continue;
+            }
+            let error = MirrorError::Other(format!(
+                "a node copies from {LANES_MAX} brokers of a source at most"
+            ));
+            for cursor in self.cursors_at(broker) {
+                cursor.borrow_mut().fail(self.now(), &error);
+            }
+        }
     }
 
     async fn run(self: Rc<Self>) {
         let as_owner = connect(&*self.host, &client_id(COPIER_ID, &self.mirror.name)).await;
-        let (mut connected, mut lanes) = (None, BTreeMap::new());
-        for round in 0.. {
+        // The duties report a pattern that is no regular expression.
+        let selection = Selection::of(&self.mirror).ok();
+        let (mut watcher, mut lanes) = (Watcher::default(), BTreeMap::new());
+        let mut duties = None;
+        loop {
             let all = self.topics();
-            let topics = Vec::from_iter(all.iter().filter(|it| it.link.phase == Phase::Copying));
-            let source = self
-                .ask_source(&as_owner, &mut connected, &topics, round)
-                .await;
-            self.note(
-                Duty::Source,
-                source.as_ref().map(|_| Vec::new()).map_err(Clone::clone),
-            );
-            self.source.replace(Rc::new(source));
-            self.assign(
-                &topics,
-                &topics_of(&as_owner, names(&topics))
-                    .await
-                    .unwrap_or_default(),
-            );
-            let brokers = BTreeSet::from_iter(
-                self.cursors
-                    .borrow()
-                    .values()
-                    .filter_map(|it| it.borrow().identity.source_leader),
-            );
-            lanes.retain(|it, _| brokers.contains(it));
-            for broker in brokers {
-                if lanes.len() == LANES_MAX && !lanes.contains_key(&broker) {
-                    let error = MirrorError::Other(format!(
-                        "a node copies from {LANES_MAX} brokers of a source at most"
-                    ));
-                    self.cursors_at(broker)
-                        .iter()
-                        .for_each(|it| it.borrow_mut().fail(self.local.now(), &error));
-                } else if let Some((sites, _)) = &connected {
-                    lanes.entry(broker).or_insert_with(|| {
-                        Task::spawn::<H::Runtime>(crate::lane::run(
-                            Rc::clone(&self),
-                            sites.clone(),
-                            broker,
-                        ))
-                    });
-                }
+            let led = self.led(&as_owner, &all).await;
+            if self.is_first() || !led.is_empty() {
+                watcher.update(&self, &as_owner, &led).await;
+                let result = watcher.view.topics.as_ref().map(|_| Vec::new());
+                self.note(Duty::Source, result.map_err(Clone::clone));
+                duties.get_or_insert_with(|| {
+                    Task::spawn::<H::Runtime>(crate::duties::run(Rc::clone(&self)))
+                });
             }
+
+            self.assign(&led, &watcher.view, selection.as_ref());
+            self.adjust_lanes(&mut lanes);
             H::Runtime::sleep(interval::<H>(&all)).await;
         }
     }
-}
-
-fn names(topics: &[&MirroredTopic]) -> Option<Vec<String>> {
-    Some(topics.iter().map(|it| it.link.topic.clone()).collect())
 }

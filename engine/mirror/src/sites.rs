@@ -6,16 +6,26 @@ use std::ops::Range;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use highwater_base::ErrorCode;
 use highwater_client::ClientError;
-use highwater_client::calls::{FetchMetadata, OffsetSpec, Target};
+use highwater_client::calls::{FetchMetadata, Target};
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
+use highwater_client::group::TopicPartition;
 use highwater_client::metadata::TopicMetadata;
 use highwater_meta::mirror::{Definition, PAGE_MAX, Step};
 
 use crate::MirrorError;
-use crate::calls::{Bound, EpochEnd, Request};
+use crate::bulk::partitions::{Bound, bounds, epoch_ends};
+use crate::bulk::take;
+use crate::calls::Request;
 
-pub(crate) const CALLS_AT_ONCE: usize = 32;
+const CALLS_AT_ONCE: usize = 32;
+
+/// What a comparison of both clusters does with the differences that it finds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Look,
+    Apply,
+}
 
 #[derive(Clone)]
 pub struct Sites<R: Runtime> {
@@ -41,10 +51,23 @@ pub(crate) async fn change_in_pages<R: Runtime, T: Clone>(
     rows: &[T],
     step: impl Fn(Vec<T>) -> Step,
 ) -> Result<(), ClientError> {
-    for page in rows.chunks(PAGE_MAX) {
-        change(client, mirror, step(page.to_vec())).await?;
-    }
-    Ok(())
+    let pages = rows.chunks(PAGE_MAX);
+    let results = for_each(pages, async |page: &[T]| {
+        change(client, mirror, step(page.to_vec())).await
+    });
+    results.await.into_iter().collect()
+}
+
+/// Runs a task for each item, a few at a time.
+pub(crate) async fn for_each<I, T>(
+    items: impl IntoIterator<Item = I>,
+    task: impl AsyncFn(I) -> T,
+) -> Vec<T> {
+    stream::iter(items)
+        .map(|item| task(item))
+        .buffered(CALLS_AT_ONCE)
+        .collect()
+        .await
 }
 
 pub(crate) type Topics = BTreeMap<String, TopicMetadata>;
@@ -80,11 +103,13 @@ pub(crate) async fn offset<R: Runtime>(
     client: &Client<R>,
     topic: &str,
     partition: i32,
-    spec: OffsetSpec,
+    bound: Bound,
 ) -> Result<i64, ClientError> {
-    client
-        .call_leader(topic, partition, &Bound::new(topic, partition, spec))
-        .await
+    let at = TopicPartition::new(topic, partition);
+    take(
+        &mut bounds(client, std::slice::from_ref(&at), bound).await,
+        &at,
+    )
 }
 
 /// From the log start to the last stable offset.
@@ -93,12 +118,8 @@ pub(crate) async fn stable_range<R: Runtime>(
     topic: &str,
     partition: i32,
 ) -> Result<Range<i64>, ClientError> {
-    Ok(
-        offset(client, topic, partition, OffsetSpec::Beginning).await?
-            ..client
-                .call_leader(topic, partition, &Bound::stable_end(topic, partition))
-                .await?,
-    )
+    let start = offset(client, topic, partition, Bound::Start).await?;
+    Ok(start..offset(client, topic, partition, Bound::StableEnd).await?)
 }
 
 pub(crate) async fn epoch_end<R: Runtime>(
@@ -107,18 +128,11 @@ pub(crate) async fn epoch_end<R: Runtime>(
     partition: i32,
     epoch: i32,
 ) -> Result<(i32, i64), ClientError> {
-    client
-        .call_leader(
-            topic,
-            partition,
-            &EpochEnd {
-                topic,
-                partition,
-                leader_epoch: -1,
-                epoch,
-            },
-        )
-        .await
+    let at = TopicPartition::new(topic, partition);
+    take(
+        &mut epoch_ends(client, &[(at.clone(), epoch)].into()).await,
+        &at,
+    )
 }
 
 impl<R: Runtime> Sites<R> {

@@ -2,8 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use highwater_meta::mirror::{Checkpoint, Definition, Description, Link, Phase, Progress, State};
+use highwater_meta::mirror::account::{History, Weight};
+use highwater_meta::mirror::{
+    Checkpoint, Definition, Description, Link, MirroredTopic, Phase, Progress, State,
+};
 use serde_json::{Value, json};
+
+use crate::account::current_reports;
 
 /// After this time without a report, the lag counts from the present.
 const REPORT_AGE_MS_MAX: i64 = 15_000;
@@ -16,7 +21,12 @@ pub struct Row<'a> {
     pub state: &'static str,
     pub end: Option<i64>,
     pub source_end: Option<i64>,
+    /// Up to the source's high-water mark.
     pub lag_records: Option<i64>,
+    /// The part of it that cannot be copied until a transaction ends.
+    pub behind_transaction: i64,
+    pub skipped: i64,
+    pub history: History,
     /// How long ago the copy last had everything that the source had.
     pub lag_ms: Option<i64>,
     pub problem: Option<&'a str>,
@@ -28,20 +38,19 @@ impl Row<'_> {
         json!({
             "topic": self.topic, "partition": self.partition, "state": self.state, "end": self.end,
             "source_end": self.source_end, "lag_records": self.lag_records, "lag_ms": self.lag_ms,
+            "behind_transaction": self.lag_records.map(|_| self.behind_transaction),
             "problem": self.problem,
         })
     }
 }
 
-fn row<'a>(
-    link: &'a Link,
-    is_paused: bool,
-    partition: i32,
-    (checkpoint, it): &'a (Checkpoint, Progress),
-    now_ms: i64,
-) -> Row<'a> {
-    let is_reported = now_ms.saturating_sub(it.at_ms) < REPORT_AGE_MS_MAX;
-    let (state, problem) = match link.phase {
+/// The state of a partition, and its problem.
+fn state_of<'a>(
+    (phase, is_paused): (Phase, bool),
+    (checkpoint, it): (&'a Checkpoint, &'a Progress),
+    is_reported: bool,
+) -> (&'static str, Option<&'a str>) {
+    match phase {
         Phase::Released => ("released", None),
         Phase::Held => (
             "held",
@@ -63,16 +72,33 @@ fn row<'a>(
         Phase::Copying if !it.problem.is_empty() => ("failing", Some(&it.problem[..])),
         Phase::Copying if it.source_end.is_none() => ("starting", None),
         Phase::Copying => ("copying", None),
-    };
+    }
+}
+
+fn row<'a>(
+    link: &'a Link,
+    (phase, is_paused): (Phase, bool),
+    partition: i32,
+    (checkpoint, it): &'a (Checkpoint, Progress),
+    now_ms: i64,
+) -> Row<'a> {
+    let is_reported = now_ms.saturating_sub(it.at_ms) < REPORT_AGE_MS_MAX;
+    let (state, problem) = state_of((phase, is_paused), (checkpoint, it), is_reported);
     let is_active = link.phase != Phase::Released;
     let (end, source_end) = if is_active {
         (it.end, it.source_end)
     } else {
         (Some(checkpoint.agreed_end), None)
     };
-    let lag_records = end
-        .zip(source_end)
-        .map(|(end, source)| source.saturating_sub(end).max(0));
+    let beyond = |offset: i64| {
+        source_end.map(|stable| {
+            it.source_high
+                .unwrap_or(stable)
+                .saturating_sub(offset)
+                .max(0)
+        })
+    };
+    let lag_records = end.and_then(beyond);
     let lag_ms = Some(it.current_ms.max(checkpoint.current_ms))
         .filter(|ms| *ms > 0 && is_active)
         .map(|ms| {
@@ -94,9 +120,28 @@ fn row<'a>(
         end,
         source_end,
         lag_records,
+        behind_transaction: source_end.max(end).and_then(beyond).unwrap_or(0),
+        skipped: it.skipped,
+        history: it.history,
         lag_ms,
         problem,
     }
+}
+
+/// The rows of topics whose progress a command has just measured. That command may be holding them.
+pub(crate) fn measured_rows(topics: &[MirroredTopic]) -> impl Iterator<Item = Row<'_>> {
+    topics
+        .iter()
+        .flat_map(|MirroredTopic { link, partitions }| {
+            let phase = if link.phase == Phase::Held {
+                Phase::Copying
+            } else {
+                link.phase
+            };
+            (0..)
+                .zip(partitions)
+                .map(move |(at, it)| row(link, (phase, false), at, it, it.1.at_ms))
+        })
 }
 
 pub fn rows<'a>(
@@ -112,9 +157,9 @@ pub fn rows<'a>(
         .iter()
         .filter(move |it| it.link.mirror == mirror)
         .flat_map(move |topic| {
-            (0..)
-                .zip(&topic.partitions)
-                .map(move |(at, it)| row(&topic.link, is_paused, at, it, now_ms))
+            (0..).zip(&topic.partitions).map(move |(at, it)| {
+                row(&topic.link, (topic.link.phase, is_paused), at, it, now_ms)
+            })
         })
 }
 
@@ -138,9 +183,10 @@ pub fn state_name(state: State) -> &'static str {
 pub struct Summary {
     pub partitions: i64,
     pub failing: i64,
+    /// The other faults in the account.
+    pub faults: i64,
+    /// The topics of both.
     pub failing_topics: Vec<String>,
-    /// This node cannot reach the source, or cannot follow some of its topics. Only the copier sets it.
-    pub misses_topics: bool,
     /// Of the measured partitions; `None` if there are only others.
     pub lag_records: Option<i64>,
     pub lag_ms: Option<i64>,
@@ -151,7 +197,8 @@ pub struct Summary {
 impl Summary {
     #[must_use]
     pub fn of_mirror(all: &Description, mirror: &str, now_ms: i64) -> Summary {
-        let mut sum = Summary::default();
+        let (mut sum, mut topics, mut histories) =
+            (Summary::default(), BTreeSet::new(), BTreeSet::new());
         for row in rows(all, mirror, now_ms).filter(|it| it.state != "released") {
             sum.partitions += 1;
             if let Some(lag) = row.lag_records {
@@ -161,14 +208,34 @@ impl Summary {
             sum.is_lag_partial |= row.lag_records.is_none() || row.lag_ms.is_none();
             if row.problem.is_some() {
                 sum.failing += 1;
-                if sum.failing_topics.last().is_none_or(|it| it != row.topic) {
-                    sum.failing_topics.push(row.topic.to_owned());
-                }
+                topics.insert(row.topic);
+            }
+            if matches!(row.history, History::Denied | History::Incomplete) {
+                histories.insert(row.topic);
             }
         }
         if sum.partitions == 0 {
-            return Summary::empty();
+            sum = Summary::empty();
         }
+
+        let is_running = all
+            .mirrors
+            .iter()
+            .any(|it| it.name == mirror && it.state != State::Finished);
+        let reports = current_reports(all, mirror);
+        let entries = reports
+            .iter()
+            .filter(|_| is_running)
+            .flat_map(|it| &it.entries);
+        let faults = BTreeSet::from_iter(entries.filter(|it| it.weight == Weight::Fault));
+        sum.faults = (faults.len() + histories.len()) as i64;
+        topics.extend(
+            faults
+                .iter()
+                .filter_map(|it| it.topic.as_deref())
+                .chain(histories),
+        );
+        sum.failing_topics = topics.into_iter().map(str::to_owned).collect();
         sum
     }
 
@@ -189,6 +256,7 @@ impl Summary {
             "excluded": it.excluded, "groups": it.groups, "credentials": it.credentials, "acls": it.acls,
             "quotas": it.quotas, "bytes_per_second": it.bytes_per_second,
             "partition_count": self.partitions, "failing_partitions": self.failing,
+            "faults": self.faults, "accepted_losses": it.accepted_losses,
             "lag_records": self.lag_records, "lag_ms": self.lag_ms, "lag_is_partial": self.is_lag_partial,
         })
     }
@@ -196,8 +264,6 @@ impl Summary {
 
 #[cfg(test)]
 mod tests {
-    use highwater_meta::mirror::MirroredTopic;
-
     use super::*;
 
     fn lag(source_ends: &[Option<i64>]) -> (Option<i64>, Option<i64>, bool) {

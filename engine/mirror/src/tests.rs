@@ -71,7 +71,7 @@ fn fetch(cursor: &mut Cursor, ms: i64, bytes: &[u8]) -> Result<Vec<(Range<i64>, 
         ..Default::default()
     };
     let batches = cursor
-        .fetched(at(ms), &row, &mut Converter::new(10_000))
+        .fetched((at(ms), ms), &row, &mut Converter::new(10_000))
         .map_err(|it| it.to_string())?;
     Ok(batches
         .iter()
@@ -109,6 +109,58 @@ fn batches_are_cut_and_stretched_and_a_last_gap_is_covered_later() {
             (25 + span..far, 0),
             (far..far + 1, 1)
         ])
+    );
+}
+
+#[test]
+fn a_compressed_batch_after_a_marker_is_copied_as_it_is() {
+    for (codec, expected) in [
+        (Codec::Gzip, vec![(10..11, 0), (11..14, 3)]),
+        (Codec::None, vec![(10..14, 3)]),
+    ] {
+        let bytes = [crate::gap_marker(10..11, 5), batch(codec, 11, 3, 3)].concat();
+        assert_eq!(fetch(&mut healthy(), 1, &bytes), Ok(expected));
+    }
+}
+
+#[test]
+fn a_copy_is_not_complete_while_a_transaction_holds_records_back() {
+    let (cursor, converter) = (&mut healthy(), &mut Converter::new(10_000));
+    let mut complete_ms = |ms, high_watermark| {
+        let row = PartitionData {
+            last_stable_offset: 10,
+            high_watermark,
+            ..Default::default()
+        };
+        cursor.fetched((at(ms + 250), ms), &row, converter).unwrap();
+        cursor.progress.complete_ms
+    };
+    assert_eq!(
+        [
+            complete_ms(1000, 10),
+            complete_ms(2000, 5010),
+            complete_ms(3000, 5010)
+        ],
+        [1000; 3]
+    );
+}
+
+#[test]
+fn a_rule_accepts_a_loss_in_advance_and_counts_it() {
+    let identity = Identity {
+        accepts_loss: true,
+        ..Identity::default()
+    };
+    let mut cursor = Cursor::new(identity, Progress::default());
+    let survey = Survey {
+        copy: 0..10,
+        source_start: 25,
+        epoch_end: None,
+    };
+    cursor.begin(at(1), survey);
+    assert_eq!(
+        (cursor.position.map(|it| it.read), cursor.progress.skipped),
+        (Some(25), 15)
     );
 }
 

@@ -1,30 +1,29 @@
-//! Which topics are mirrored, and with which partitions and settings.
-
-use std::collections::BTreeMap;
+//! Which topics a mirror selects, and the originals and the settings of single ones.
 
 use highwater_base::TopicId;
 use highwater_base::mutants::mutant;
 use highwater_client::ClientError;
-use highwater_client::calls::{
-    AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, DescribeConfigs, OffsetSpec, Target,
-};
+use highwater_client::calls::{AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, Target};
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
 use highwater_client::metadata::TopicMetadata;
-use highwater_meta::mirror::settings::{Settings, is_copied};
-use highwater_meta::mirror::{Definition, Link, MirroredTopic, Phase, SourceTopic, Step};
+use highwater_meta::mirror::Definition;
+use highwater_meta::mirror::settings::Settings;
 use highwater_wire::pattern::Pattern;
 
 use crate::MirrorError;
+use crate::bulk::settings::{Kind, describe};
+use crate::bulk::take;
 use crate::cursor::COPY_ANEW;
-use crate::error::is_denial;
-use crate::sites::{Sites, Topics, for_partitions, offset};
+use crate::sites::{Sites, Topics};
+use crate::translation::translate;
 
 /// The compiled patterns of a mirror.
 pub struct Selection {
     topics: Pattern,
     excluded: Pattern,
-    pub(crate) groups: Pattern,
+    groups: Pattern,
+    accepted_losses: Pattern,
 }
 
 impl Selection {
@@ -37,8 +36,19 @@ impl Selection {
         Ok(Selection {
             topics: compile(&mirror.topics)?,
             excluded: compile(&mirror.excluded)?,
-            groups: compile(&mirror.groups)?,
+            // The name of a group may have a line break, which a dot has to match too.
+            groups: Pattern::new(&format!("(?s){}", mirror.groups))
+                .or_else(|_| compile(&mirror.groups))?,
+            accepted_losses: compile(&mirror.accepted_losses)?,
         })
+    }
+
+    pub(crate) fn has_group(&self, name: &str) -> bool {
+        self.groups.matches(name)
+    }
+
+    pub(crate) fn accepts_loss(&self, topic: &str) -> bool {
+        self.accepted_losses.matches(topic)
     }
 
     #[must_use]
@@ -47,12 +57,11 @@ impl Selection {
     }
 }
 
-/// The topic of the source that this one is a copy of.
+/// The topic of the source that has the name of a copy, and the id that the copy remembers.
 pub(crate) fn original<'a>(
-    link: &Link,
+    (name, id): (&str, [u8; 16]),
     source: &'a Topics,
 ) -> Result<&'a TopicMetadata, MirrorError> {
-    let name = &link.topic;
     let found = source.get(name).ok_or_else(|| {
         MirrorError::Other(format!(
             "the source no longer has {name}; delete it here too, or keep it with `highwater \
@@ -61,7 +70,7 @@ pub(crate) fn original<'a>(
     })?;
     ClientError::check(name, found.error_code, None).map_err(MirrorError::Source)?;
     // A source that is upgraded gives its topics ids.
-    if found.id.0 != link.source_id && !TopicId(link.source_id).is_zero() && !mutant("X05") {
+    if found.id.0 != id && !TopicId(id).is_zero() && !mutant("X05") {
         return Err(MirrorError::Other(format!(
             "the source has deleted {name} and created it again; {COPY_ANEW}"
         )));
@@ -74,18 +83,8 @@ pub(crate) async fn settings_of<R: Runtime>(
     client: &Client<R>,
     name: &str,
 ) -> Result<Settings, ClientError> {
-    let all = client
-        .call(
-            Target::Any,
-            &DescribeConfigs {
-                resource: ConfigResource::Topic(name.into()),
-            },
-        )
-        .await?;
-    Ok(all
-        .into_iter()
-        .filter_map(|it| Some((it.name, it.value?)))
-        .collect())
+    let mut found = describe(client, Kind::Topic, [name], None).await;
+    Ok(take(&mut found, name)?.effective)
 }
 
 /// Sets one key of a topic.
@@ -117,103 +116,10 @@ pub(crate) fn delete_retention_ms(settings: &Settings) -> Option<i64> {
 impl<R: Runtime> Sites<R> {
     /// The settings of a topic of the source that a copy may share.
     pub(crate) async fn source_settings(&self, name: &str) -> Result<Settings, MirrorError> {
-        let mut settings = settings_of(&self.source, name)
-            .await
-            .map_err(MirrorError::Source)?;
-        settings.retain(|key, _| is_copied(key));
-        Ok(settings)
-    }
-
-    /// The copy as it should be. It has `known` partitions so far.
-    pub(crate) async fn wanted_topic(
-        &self,
-        it: &TopicMetadata,
-        known: usize,
-        mut settings: Settings,
-    ) -> Result<SourceTopic, MirrorError> {
-        settings.extend(self.mirror.settings.iter().cloned());
-        let starts = for_partitions(it.partitions.len(), async |at| {
-            if (at as usize) < known {
-                Ok(0)
-            } else {
-                offset(&self.source, &it.name, at, OffsetSpec::Beginning).await
-            }
-        });
-        Ok(SourceTopic {
-            name: it.name.clone(),
-            id: it.id.0,
-            starts: starts.await.map_err(MirrorError::Source)?,
-            settings: settings.into_iter().collect(),
-        })
-    }
-
-    /// Creates or updates the copy of a topic.
-    pub(crate) async fn follow_topic(
-        &self,
-        it: &TopicMetadata,
-        copy: Option<&MirroredTopic>,
-    ) -> Result<(), MirrorError> {
-        let known = copy.map_or(0, |it| it.partitions.len());
-        let theirs = self.source_settings(&it.name).await?;
-        let mut wanted = self.wanted_topic(it, known, theirs.clone()).await?;
-        if let Some(copy) = copy {
-            let changes = self
-                .mirror
-                .changes(&settings_of(&self.local, &it.name).await?, &theirs);
-            if known >= it.partitions.len() && changes.is_empty() {
-                return Ok(());
-            }
-            wanted.id = copy.link.source_id;
-            wanted.settings = changes.into_iter().collect();
-        }
-        Ok(self.change(Step::Topic(wanted)).await?)
-    }
-
-    /// Copies new topics and partitions, and on request the settings of all. Returns the problems.
-    pub(crate) async fn follow_topics(
-        &self,
-        has_settings: bool,
-    ) -> Result<Vec<String>, MirrorError> {
-        let (selection, source, mut problems) = (
-            Selection::of(&self.mirror)?,
-            self.source_topics(None).await?,
-            Vec::new(),
+        let found = take(
+            &mut describe(&self.source, Kind::Topic, [name], None).await,
+            name,
         );
-        let local = crate::sites::topics_of(&self.local, None).await?;
-        let copies = crate::describe(&self.local, &self.mirror.name)
-            .await?
-            .topics;
-        let copies = BTreeMap::from_iter(copies.iter().map(|it| (&it.link.topic, it)));
-        for (name, it) in &source {
-            let copy = copies.get(name).copied();
-            let is_due = match copy {
-                Some(copy) => {
-                    copy.link.phase == Phase::Copying
-                        && original(&copy.link, &source).is_ok()
-                        && (has_settings || copy.partitions.len() < it.partitions.len())
-                }
-                None => selection.has_topic(it),
-            };
-            // An owner without rights on a topic gets the same denial whether or not it exists.
-            if is_due
-                && copy.is_none()
-                && local.contains_key(name)
-                && !settings_of(&self.local, name)
-                    .await
-                    .is_err_and(|error| is_denial(&error))
-            {
-                problems.push(format!(
-                    "topic {name} is not copied, because it exists here; delete or exclude it"
-                ));
-            } else if is_due && let Err(error) = self.follow_topic(it, copy).await {
-                problems.push(format!("topic {name}: {}", error.for_copier()));
-            }
-        }
-        if copies.is_empty() && !source.values().any(|it| selection.has_topic(it)) {
-            problems.push(
-                "no topic of the source matches, or the mirror's user may not describe any".into(),
-            );
-        }
-        Ok(problems)
+        Ok(translate(&self.mirror, &found.map_err(MirrorError::Source)?).settings)
     }
 }

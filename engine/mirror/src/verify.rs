@@ -153,7 +153,7 @@ impl<R: Runtime> Sites<R> {
     ) -> Result<Verified, MirrorError> {
         let topic = &copy.link.topic[..];
         original(
-            &copy.link,
+            (topic, copy.link.source_id),
             &self.source_topics(Some(vec![topic.into()])).await?,
         )?;
         let ours = stable_range(&self.local, topic, partition).await?;
@@ -174,7 +174,9 @@ impl<R: Runtime> Sites<R> {
                 ..Verified::default()
             },
             is_compacted: [
-                self.source_settings(topic).await?,
+                settings_of(&self.source, topic)
+                    .await
+                    .map_err(MirrorError::Source)?,
                 settings_of(&self.local, topic).await?,
             ]
             .iter()
@@ -190,7 +192,16 @@ impl<R: Runtime> Sites<R> {
                 batches: BatchReader::default(),
                 records: VecDeque::new(),
             });
-        compare(it, sides, progress).await
+        let mut result = compare(it, sides, progress).await?;
+
+        if copy.link.phase == Phase::Released && result.uncopied > 0 {
+            let why = "the source has records from here on that were written after the switch, or never \
+                       copied";
+            result
+                .first_difference
+                .get_or_insert(format!("offset {end}: {why}"));
+        }
+        Ok(result)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The thread that runs the mirrors. It sleeps until the cluster has one.
+//! The threads that run the mirrors. They sleep until the cluster has one.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -9,9 +9,10 @@ use highwater_broker::identity::NodeIdentity;
 use highwater_client::ClientError;
 use highwater_client::config::{Config, Role, Source};
 use highwater_client::driver::on_tokio::{Client, Tokio, block_on};
-use highwater_client::driver::{ClientSettings, addresses_of};
+use highwater_client::driver::{ClientSettings, Clock, addresses_of};
 use highwater_meta::config::NodeConfig;
 use highwater_meta::mirror::{COPIER_ID, Definition};
+use highwater_mirror::Team;
 use highwater_mirror::copier::Host;
 use highwater_mirror::status::Summary;
 use highwater_ops::node::{MirrorFigures, Node};
@@ -22,7 +23,13 @@ use crate::ops::{Shards, dial};
 /// Where the thread shares a processor with a core, the core goes first.
 const NICENESS: i32 = 10;
 
+/// Without `mirror_threads`, a node has one thread for so many cores, and at most so many threads.
+const CORES_PER_THREAD: usize = 4;
+const DEFAULT_THREADS_MAX: usize = 4;
+
 struct ThisNode {
+    team: Arc<Team>,
+    thread: usize,
     config: Arc<NodeConfig>,
     is_cluster: bool,
     node: Arc<Node>,
@@ -82,8 +89,12 @@ impl Host for ThisNode {
         !self.is_cluster || broker == self.node_id()
     }
 
-    fn memory_bytes(&self) -> usize {
-        self.config.mirror_memory_mb << 20
+    fn team(&self) -> &Arc<Team> {
+        &self.team
+    }
+
+    fn thread(&self) -> usize {
+        self.thread
     }
 
     async fn connect(&self, id: &str) -> Result<Client, ClientError> {
@@ -124,7 +135,7 @@ impl Host for ThisNode {
                     partitions: summary.partitions,
                     failing: summary.failing,
                     failing_topics: summary.failing_topics,
-                    misses_topics: summary.misses_topics,
+                    faults: summary.faults,
                     is_paused: mirror.state == highwater_meta::mirror::State::Paused,
                     lag_records: summary.lag_records,
                     lag_ms: summary.lag_ms,
@@ -140,22 +151,33 @@ pub(crate) fn start(
     node: &Arc<Node>,
     running: &Arc<OnceLock<Shards>>,
 ) -> std::io::Result<()> {
-    let has_mirrors = Arc::clone(&identity.has_mirrors);
-    let host = ThisNode {
-        config: Arc::clone(&identity.config),
-        is_cluster,
-        node: Arc::clone(node),
-        running: Arc::clone(running),
+    let config = &identity.config;
+    let threads = match config.mirror_threads {
+        0 => (identity.cores / CORES_PER_THREAD).clamp(1, DEFAULT_THREADS_MAX),
+        count => count,
     };
-    std::thread::Builder::new()
-        .name("mirror".into())
-        .spawn(move || {
-            has_mirrors.wait();
-            host.running.wait();
-            let _ = rustix::process::nice(NICENESS);
-            if let Err(error) = block_on(highwater_mirror::copier::run(host)) {
-                tracing::error!(%error, "the mirrors cannot start");
-            }
-        })
-        .map(drop)
+    let team = Team::new(threads, config.mirror_memory_mb << 20, Clock::start());
+
+    for thread in 0..threads {
+        let has_mirrors = Arc::clone(&identity.has_mirrors);
+        let host = ThisNode {
+            team: Arc::clone(&team),
+            thread,
+            config: Arc::clone(config),
+            is_cluster,
+            node: Arc::clone(node),
+            running: Arc::clone(running),
+        };
+        std::thread::Builder::new()
+            .name("mirror".into())
+            .spawn(move || {
+                has_mirrors.wait();
+                host.running.wait();
+                let _ = rustix::process::nice(NICENESS);
+                if let Err(error) = block_on(highwater_mirror::copier::run(host)) {
+                    tracing::error!(%error, "the mirrors cannot start");
+                }
+            })?;
+    }
+    Ok(())
 }

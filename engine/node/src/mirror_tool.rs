@@ -19,7 +19,7 @@ use highwater_cli_base::watch::Watched;
 use highwater_client::config::{Role, Source};
 use highwater_client::driver::on_tokio::{Client, Tokio, block_on};
 use highwater_meta::mirror::{Definition, Description, State, Step};
-use highwater_mirror::{MirrorError, Sites, change, describe, promotion, status};
+use highwater_mirror::{MirrorError, Sites, change, chosen, describe, promotion, status};
 use serde_json::json;
 
 pub const HELP: &str = "Examples:
@@ -38,7 +38,7 @@ pub enum MirrorCommand {
     /// List the mirrors with their lag.
     #[command(after_help = "Examples:\n  highwater mirror list")]
     List(Watched),
-    /// Show the lag of each partition, and why any has stopped. It fails if one has a problem.
+    /// Show the lag of each partition, and all that a switch would lose or change. It fails on a fault.
     #[command(after_help = "Examples:\n  highwater mirror describe old --watch")]
     Describe {
         /// The mirror.
@@ -159,7 +159,7 @@ async fn set_state(
         )));
     }
     if let Some((topics, accepts_loss)) = resumed {
-        promotion::resume_held(&client, promotion::chosen(&all, &topics).map_err(failed)?).await?;
+        promotion::resume_held(&client, chosen(&all, &topics).map_err(failed)?).await?;
         if accepts_loss {
             change(&client, &name, Step::AcceptLoss(topics)).await?;
         }

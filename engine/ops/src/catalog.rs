@@ -468,10 +468,14 @@ metrics! {
         "Partitions of a mirror that are not released."
     Gauge "highwater_mirror_failing_partitions" mirror(|it| Some(it.failing as f64))
         "Partitions of a mirror that are stopped, or retry after an error."
+    /// The other faults in its [account](mirrors.md#the-account), such as a selected topic that has no
+    /// copy.
+    Gauge "highwater_mirror_faults" mirror(|it| Some(it.faults as f64))
+        "Faults in the account of a mirror, beside failing partitions."
     /// The sum of the [lags](mirrors.md#lag) in offsets, and the longest one in time. Absent until
     /// measured.
     Gauge "highwater_mirror_lag_records" mirror(|it| Some(it.lag_records? as f64))
-        "Committed offsets of the source that are not copied."
+        "Acknowledged offsets of the source that are not copied."
     Gauge "highwater_mirror_lag_seconds" mirror(|it| Some(it.lag_ms? as f64 / 1e3))
         "How long ago the slowest partition last had all that its source had."
 

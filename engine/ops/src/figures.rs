@@ -447,6 +447,9 @@ pub struct TopicFigures {
     /// Those of them that take no records.
     #[serde(skip)]
     pub tier_blocked: u64,
+    /// The mirror that keeps the topic read-only.
+    #[serde(skip)]
+    pub mirror: Option<Box<str>>,
 }
 
 impl TopicFigures {

@@ -44,8 +44,10 @@ pub struct MirrorFigures {
     pub name: String,
     pub partitions: i64,
     pub failing: i64,
+    /// The faults in its account, beside those of failing partitions.
+    pub faults: i64,
+    /// The topics of both.
     pub failing_topics: Vec<String>,
-    pub misses_topics: bool,
     pub is_paused: bool,
     pub lag_records: Option<i64>,
     pub lag_ms: Option<i64>,

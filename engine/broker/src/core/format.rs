@@ -9,6 +9,7 @@ use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_meta::config::topic::protects_records;
 use highwater_meta::image::Image;
+use highwater_meta::image::mirrors::MirrorRecord;
 use highwater_meta::image::tiers::TierRecord;
 use highwater_meta::internal_topics;
 use highwater_meta::record::MetadataRecord;
@@ -21,12 +22,21 @@ use highwater_store::superblock::{
 use crate::base::message::Message;
 use crate::core::Core;
 
+fn is_of_format_5(record: &MirrorRecord) -> bool {
+    matches!(
+        record,
+        MirrorRecord::AcceptedLosses(..) | MirrorRecord::Mark(..)
+    )
+}
+
 /// The format that a record of the metadata needs; 0 if any will do.
 pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
     if matches!(record, MetadataRecord::Tier(it) if matches!(**it, TierRecord::Archive(_))) {
         return FORMAT_VERSION_ARCHIVE;
     }
-    if matches!(record, MetadataRecord::Delegation(_)) {
+    if matches!(record, MetadataRecord::Delegation(_))
+        || matches!(record, MetadataRecord::Mirror(it) if is_of_format_5(it))
+    {
         return FORMAT_VERSION_ARCHIVE;
     }
     let needs_fourth = if let MetadataRecord::Topic { config, .. }
@@ -49,6 +59,8 @@ pub fn needed_by(record: &MetadataRecord, image: &Image) -> u32 {
 pub fn needed_in(image: &Image) -> u32 {
     if image.tiers.archive != Default::default()
         || !image.tiers.attached.is_empty()
+        || (image.mirrors.definitions.values()).any(|it| !it.accepted_losses.is_empty())
+        || !image.mirrors.marks.is_empty()
         || image.delegations.records().next().is_some()
         || image
             .topics_by_name()

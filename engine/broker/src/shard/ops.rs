@@ -303,6 +303,7 @@ impl Shard {
             bytes_out: meter.bytes_out,
             compaction: compaction.map(Into::into),
             transactions: transaction_figures(&self.core, now, log),
+            mirror: None,
             tier_blocked: tier.as_ref().map_or(0, |it| u64::from(it.is_blocked())),
             tier_failing: tier.map_or(0, |it| u64::from(it.problem.is_some())),
         }

@@ -238,6 +238,7 @@ pub struct NodeConfig {
     pub schema_dir: String,
     pub mirror_dir: String,
     pub mirror_memory_mb: usize,
+    pub mirror_threads: usize,
     #[serde(default)]
     pub listener: BTreeMap<String, ListenerSettings>,
     /// `NAME://HOST:PORT` of each listener, once they are bound.

@@ -36,6 +36,7 @@ impl NodeConfig {
             ),
             ("tier_memory_mb", self.tier_memory_mb as u64, 1, 1 << 20),
             ("mirror_memory_mb", self.mirror_memory_mb as u64, 8, 1 << 20),
+            ("mirror_threads", self.mirror_threads as u64, 0, 64),
         ] {
             if !(low..=high).contains(&value) {
                 return wrong(key, value, &format!("{low} to {high}"));

@@ -300,6 +300,22 @@ impl ConfigKey {
         })
     }
 
+    /// The allowed value that is closest to a number outside the key's range.
+    #[must_use]
+    pub fn nearest(&self, value: &str) -> Option<String> {
+        let (Rule::Range(low, high) | Rule::RangeOr(low, high, _)) = self.rule else {
+            return None;
+        };
+        Some(
+            value
+                .trim()
+                .parse::<i64>()
+                .ok()?
+                .clamp(low, high)
+                .to_string(),
+        )
+    }
+
     fn parsed(&self, value: &str) -> Option<String> {
         let number = || super::units::number(self.name, value);
         let within = |low, high| number().filter(|number| (low..=high).contains(number));

@@ -7,6 +7,7 @@ use highwater_wire::answer_text::shortened;
 
 use crate::config::broker::Layer;
 use crate::image::Image;
+use crate::mirror::account::{Report, SWITCH, Weight, limited};
 use crate::mirror::{Description, Key, MirroredTopic, NOTES_MAX, PAGE_MAX, Progress, State};
 
 /// At most one entry for each mirrored partition, and for each pair of mirror and node.
@@ -14,6 +15,15 @@ use crate::mirror::{Description, Key, MirroredTopic, NOTES_MAX, PAGE_MAX, Progre
 pub(super) struct Reports {
     progress: BTreeMap<Key, Progress>,
     notes: BTreeMap<(String, i32), Vec<String>>,
+    accounts: BTreeMap<(String, i32), Report>,
+}
+
+/// Whether both the mirror and the node exist.
+fn is_known((mirror, node): &(String, i32), image: &Image) -> bool {
+    image.mirrors.definitions.contains_key(mirror)
+        && (*node == SWITCH
+            || image.own_layer() == Layer::Node(*node)
+            || image.cluster.node(NodeId(*node)).is_some())
 }
 
 impl Reports {
@@ -26,6 +36,7 @@ impl Reports {
         if known.leader_epoch <= progress.leader_epoch {
             *known = Progress {
                 problem: shortened(progress.problem.clone()),
+                complete_ms: progress.complete_ms.max(known.complete_ms),
                 ..*progress
             };
         }
@@ -41,15 +52,48 @@ impl Reports {
                 .map(shortened)
                 .collect(),
         );
-        self.notes.retain(|(mirror, node), _| {
-            image.mirrors.definitions.contains_key(mirror)
-                && (image.own_layer() == Layer::Node(*node)
-                    || image.cluster.node(NodeId(*node)).is_some())
-        });
+        self.notes.retain(|key, _| is_known(key, image));
     }
 
-    pub fn clear_notes(&mut self, mirror: &str) {
+    pub fn add_account(&mut self, mirror: &str, report: &Report, image: &Image) {
+        let stored = Report {
+            mirror: mirror.to_owned(),
+            entries: limited(report.entries.clone()),
+            ..*report
+        };
+        self.accounts
+            .insert((mirror.to_owned(), report.node), stored);
+        self.accounts.retain(|key, _| is_known(key, image));
+    }
+
+    /// What a switch has left behind stays, unless the mirror is a new one.
+    pub fn clear_notes(&mut self, mirror: &str, image: &Image) {
+        let is_new = !image.mirrors.definitions.contains_key(mirror);
         self.notes.retain(|(name, _), _| name != mirror);
+        self.accounts
+            .retain(|(name, node), _| name != mirror || *node == SWITCH && !is_new);
+    }
+
+    fn accounts_of(&self, mirror: &str) -> Vec<Report> {
+        let all = self.accounts.values();
+        if !mirror.is_empty() {
+            return all.filter(|it| it.mirror == mirror).cloned().collect();
+        }
+
+        // Every node asks for this twice a second, and only counts the faults.
+        let of_nodes = all.filter(|report| report.node != SWITCH);
+        let with_faults = of_nodes.map(|report| {
+            let faults = report
+                .entries
+                .iter()
+                .filter(|it| it.weight == Weight::Fault);
+            Report {
+                mirror: report.mirror.clone(),
+                entries: faults.cloned().collect(),
+                ..*report
+            }
+        });
+        with_faults.collect()
     }
 
     /// With an empty name, the page has the topics of all mirrors, including deleted ones.
@@ -77,6 +121,10 @@ impl Reports {
                 .collect(),
             ..Description::default()
         };
+        if from.is_empty() {
+            page.reports = self.accounts_of(mirror);
+        }
+
         let mut room = PAGE_MAX as i32;
         for (name, link) in image
             .mirrors

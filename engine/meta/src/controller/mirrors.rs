@@ -5,6 +5,7 @@ use highwater_wire::answer_text::shortened;
 
 use super::configure::check_configs;
 use super::mirrored_topics::{adopt, set_phase};
+use super::rollback_marks::{marks, next_mark};
 use super::{Controller, refuse};
 use crate::change::{ChangeError, Changed};
 use crate::image::mirrors::MirrorRecord;
@@ -37,18 +38,21 @@ impl Controller {
                 let page = self.mirror_reports.describe(name, (topic, *index), image);
                 return Ok(Changed::Mirrors(Box::new(page)));
             }
+            Step::Marks(keys) => return Ok(Changed::Mirrors(Box::new(marks(keys, image)))),
+            Step::Mark(key, mark) => next_mark(*key, mark, image)?.into_iter().for_each(log),
             Step::Define {
                 definition,
                 replaces,
             } => {
                 check_definition(definition, *replaces, image)?;
-                self.mirror_reports.clear_notes(name);
-                log(MirrorRecord::Defined(definition.clone()));
+                self.mirror_reports.clear_notes(name, image);
+                MirrorRecord::of_definition(definition.clone()).for_each(log);
             }
-            Step::SetState(state) => log(MirrorRecord::Defined(Definition {
+            Step::SetState(state) => MirrorRecord::of_definition(Definition {
                 state: *state,
                 ..known()?.clone()
-            })),
+            })
+            .for_each(log),
             Step::Delete => {
                 check_unused(name, image)?;
                 log(MirrorRecord::Deleted(name.to_owned()));
@@ -67,12 +71,14 @@ impl Controller {
             Step::Checkpoints(all) => all
                 .iter()
                 .filter(|(key, _)| topic_of(key).is_some())
-                .for_each(|(key, it)| log(merged(*key, it, image))),
+                .filter_map(|(key, it)| merged(*key, it, image))
+                .for_each(log),
             Step::Report(all) => all
                 .iter()
                 .filter(|(key, _)| topic_of(key).is_some())
                 .for_each(|(key, it)| self.mirror_reports.add(*key, it, image)),
             Step::Notes(node, notes) => self.mirror_reports.add_notes(name, *node, notes, image),
+            Step::Account(report) => self.mirror_reports.add_account(name, report, image),
             Step::Topic(topic) => self.follow_topic(known()?, topic, image, records)?,
             Step::Adopt(link) => adopt(known()?, link, image, records)?,
             Step::Rebuild(topic, former) => {
@@ -133,13 +139,15 @@ fn accepted_losses(
 }
 
 /// A copier may have worked from an older checkpoint. Its verdict counts only if that made no difference.
-fn merged(key: Key, sent: &Checkpoint, image: &Image) -> MirrorRecord {
-    let mut it = image
+/// Returns `None` if nothing changes.
+fn merged(key: Key, sent: &Checkpoint, image: &Image) -> Option<MirrorRecord> {
+    let stored = image
         .mirrors
         .checkpoints
         .get(&key)
         .cloned()
         .unwrap_or_default();
+    let mut it = stored.clone();
     if sent.stop.is_empty() {
         if (it.loss, sent.loss) == (Loss::Accepted, Loss::None) && sent.current_ms > it.current_ms {
             it.loss = Loss::None;
@@ -150,7 +158,7 @@ fn merged(key: Key, sent: &Checkpoint, image: &Image) -> MirrorRecord {
     it.epoch = it.epoch.max(sent.epoch);
     it.current_ms = it.current_ms.max(sent.current_ms);
     it.agreed_end = it.agreed_end.max(sent.agreed_end);
-    MirrorRecord::Checkpoint(key, it)
+    (it != stored).then_some(MirrorRecord::Checkpoint(key, it))
 }
 
 fn check_definition(it: &Definition, replaces: bool, image: &Image) -> Result<(), ChangeError> {
@@ -161,9 +169,15 @@ fn check_definition(it: &Definition, replaces: bool, image: &Image) -> Result<()
             .map(|(key, value)| (key.clone(), Some(value.clone()))),
     );
     check_configs(&settings, image)?;
-    let texts = [&it.source, &it.topics, &it.excluded, &it.groups]
-        .into_iter()
-        .chain(it.settings.iter().flat_map(|(key, value)| [key, value]));
+    let texts = [
+        &it.source,
+        &it.topics,
+        &it.excluded,
+        &it.groups,
+        &it.accepted_losses,
+    ]
+    .into_iter()
+    .chain(it.settings.iter().flat_map(|(key, value)| [key, value]));
     let problem = if !is_topic_name(&it.name) {
         "a name may have 1 to 249 of the characters a-z A-Z 0-9 . _ -".into()
     } else if !it.credentials.is_empty() && !is_topic_name(&it.credentials) {

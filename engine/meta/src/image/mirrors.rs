@@ -6,6 +6,7 @@ use highwater_base::TopicId;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::{Effect, Image, Topic};
+use crate::mirror::returns::Mark;
 use crate::mirror::settings::effective;
 use crate::mirror::{Checkpoint, Definition, Key, Link, Phase};
 use crate::record::MetadataRecord;
@@ -18,6 +19,20 @@ pub enum MirrorRecord {
     /// It precedes the record of a new topic.
     Linked(Link),
     Checkpoint(Key, Checkpoint),
+    /// [`Definition::accepted_losses`] of the mirror with this name. It follows each `Defined` that has
+    /// any.
+    AcceptedLosses(String, String),
+    Mark(Key, Mark),
+}
+
+impl MirrorRecord {
+    /// The records that store a definition.
+    pub fn of_definition(mut definition: Definition) -> impl Iterator<Item = MirrorRecord> {
+        let pattern = std::mem::take(&mut definition.accepted_losses);
+        let rule = (!pattern.is_empty())
+            .then(|| MirrorRecord::AcceptedLosses(definition.name.clone(), pattern));
+        [MirrorRecord::Defined(definition)].into_iter().chain(rule)
+    }
 }
 
 impl From<MirrorRecord> for MetadataRecord {
@@ -33,6 +48,8 @@ pub struct Mirrors {
     /// which must not create the topic again.
     pub links: BTreeMap<String, Link>,
     pub checkpoints: BTreeMap<Key, Checkpoint>,
+    /// Those of rollbacks. A topic that was created after a switch has marks, but no link.
+    pub marks: BTreeMap<Key, Mark>,
 }
 
 impl Mirrors {
@@ -52,10 +69,19 @@ impl Mirrors {
 
     /// The part of a snapshot, which precedes the topics.
     pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        let marks = self
+            .marks
+            .iter()
+            .map(|(key, it)| MirrorRecord::Mark(*key, it.clone()).into());
+        self.restorable_records().chain(marks)
+    }
+
+    /// The same without the marks, because a restored log may end before its mark.
+    pub fn restorable_records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.definitions
             .values()
             .cloned()
-            .map(MirrorRecord::Defined)
+            .flat_map(MirrorRecord::of_definition)
             .chain(self.links.values().cloned().map(MirrorRecord::Linked))
             .chain(
                 self.checkpoints
@@ -67,6 +93,9 @@ impl Mirrors {
 
     fn clear_checkpoints(&mut self, id: [u8; 16]) {
         self.checkpoints
+            .extract_if((id, 0)..=(id, i32::MAX), |_, _| true)
+            .for_each(drop);
+        self.marks
             .extract_if((id, 0)..=(id, i32::MAX), |_, _| true)
             .for_each(drop);
     }
@@ -103,6 +132,12 @@ impl Image {
         match record.clone() {
             MirrorRecord::Defined(it) => _ = mirrors.definitions.insert(it.name.clone(), it),
             MirrorRecord::Checkpoint(key, it) => _ = mirrors.checkpoints.insert(key, it),
+            MirrorRecord::Mark(key, it) => _ = mirrors.marks.insert(key, it),
+            MirrorRecord::AcceptedLosses(name, pattern) => {
+                if let Some(definition) = mirrors.definitions.get_mut(&name) {
+                    definition.accepted_losses = pattern;
+                }
+            }
             MirrorRecord::Deleted(name) => {
                 mirrors.definitions.remove(&name);
                 mirrors.links.retain(|_, it| {

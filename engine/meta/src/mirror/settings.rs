@@ -122,7 +122,26 @@ impl Definition {
     /// Whether a copy with these settings deletes the records that its source has deleted.
     #[must_use]
     pub fn follows_log_start(&self, copy: &Settings) -> bool {
-        !self.has_own_limit(copy) || mutant("X20") && self.settings.is_empty()
+        // A table of the copy's own keeps keys that the source's retention removes.
+        let policy = "cleanup.policy";
+        let is_own_table = (self.sets(policy) || local_keys(copy).contains(policy))
+            && copy.get(policy).is_some_and(|it| !it.contains("delete"));
+        !self.has_own_limit(copy) && !is_own_table || mutant("X20") && self.settings.is_empty()
+    }
+
+    /// The settings of the source that a copy does not take, because of its own or the mirror's.
+    #[must_use]
+    pub fn kept(&self, copy: &Settings, source: &Settings) -> Settings {
+        let changes = self.changes(copy, source);
+        let differs = |key: &str, value: &str| {
+            let canonical = topic::find(key).and_then(|it| it.parse(key, value).ok());
+            canonical
+                .zip(copy.get(key))
+                .is_some_and(|(theirs, ours)| theirs != *ours)
+        };
+        let mut kept = source.clone();
+        kept.retain(|key, value| !changes.contains_key(key) && differs(key, value));
+        kept
     }
 
     /// The settings that the mirror changes in an existing copy, with their new values.

@@ -1,67 +1,65 @@
 //! The groups of the returning site. Replacing a topic deletes their offsets, so a rebuild moves them.
 
-use futures_util::{StreamExt, TryStreamExt, stream};
+use std::collections::BTreeSet;
+
 use highwater_base::mutants::mutant;
-use highwater_client::calls::{FetchMetadata, ListedGroup};
+use highwater_client::calls::{FetchMetadata, Target};
 use highwater_client::driver::Runtime;
 use highwater_client::group::TopicPartition;
 use highwater_meta::mirror::Link;
 
-use super::{Rewind, later};
+use super::Rewind;
 use crate::MirrorError;
-use crate::groups::{Offsets, offsets_of};
-use crate::sites::{CALLS_AT_ONCE, Sites};
+use crate::bulk::groups::{self, Group, Offsets, Standing, TopicFilter};
+use crate::bulk::take;
+use crate::sites::Sites;
+use crate::topics::Selection;
 
-fn check_idle(group: &ListedGroup, topic: &str) -> Result<(), MirrorError> {
-    if group.state == "Empty" {
+fn check_idle(group: &Group, topic: &str) -> Result<(), MirrorError> {
+    if !group.may_have_members {
         return Ok(());
     }
     Err(MirrorError::Other(format!(
         "group {} has members and offsets in {topic}, which a rebuild has to move; stop the members, and \
          repeat this command",
-        group.group
+        group.name
     )))
 }
 
 impl<R: Runtime> Sites<R> {
-    /// Every group of this cluster with its offsets. It fails if any is unavailable.
-    async fn local_groups(&self) -> Result<Vec<(ListedGroup, Offsets)>, MirrorError> {
-        let mut failure = None;
-        let (groups, is_complete) = self
-            .local
-            .list_reachable_groups(&[], |_, error| failure = Some(error))
-            .await?;
-        if let Some(error) = failure {
+    /// Every group of this cluster with offsets in the wanted topics. It fails if any is unavailable.
+    pub(crate) async fn local_groups(
+        &self,
+        is_wanted: TopicFilter<'_>,
+    ) -> Result<Vec<(Group, Standing)>, MirrorError> {
+        let (all, errors) = groups::list(&self.local).await;
+        if let Some(error) = errors.into_iter().next() {
             return Err(error.into());
         }
-        if !is_complete {
-            return Err(later(
-                "the groups",
-                "some are unavailable; see `highwater cluster status`",
-            ));
-        }
 
-        stream::iter(groups.into_values())
-            .map(async |group| {
-                let offsets = offsets_of(&self.local, &group, false).await?;
-                Ok((group, offsets))
-            })
-            .buffered(CALLS_AT_ONCE)
-            .try_collect()
-            .await
+        let mut offsets = groups::offsets(&self.local, all.values(), is_wanted, false).await;
+        let mut found = Vec::new();
+        for group in all.into_values() {
+            let standing = take(&mut offsets, &group.name)?;
+            found.extend((!standing.offsets.is_empty()).then_some((group, standing)));
+        }
+        Ok(found)
     }
 
     /// Fails if a group prevents a rebuild, and notes the groups that the mirror will move back.
     pub(super) async fn plan_groups(&self, rewinds: &mut [Rewind]) -> Result<(), MirrorError> {
+        let topics = BTreeSet::from_iter(rewinds.iter().map(|it| it.topic().to_owned()));
+        let is_rewound = |topic: &str| topics.contains(topic);
         let (copied, _) = self.source_groups().await?;
-        for (group, ours) in self.local_groups().await? {
-            let theirs = match copied.iter().find(|it| it.group == group.group) {
-                Some(it) => offsets_of(&self.source, it, false)
-                    .await
-                    .map_err(MirrorError::Source)?,
-                None => Offsets::new(),
-            };
-            for (partition, committed) in &ours {
+        let mut of_source = groups::offsets(&self.source, &copied, &is_rewound, false).await;
+
+        for (group, ours) in self.local_groups(&is_rewound).await? {
+            let theirs = of_source
+                .remove(&group.name)
+                .transpose()
+                .map_err(MirrorError::Source)?;
+            let theirs = theirs.unwrap_or_default().offsets;
+            for (partition, committed) in &ours.offsets {
                 let Some(rewind) = rewinds
                     .iter_mut()
                     .find(|it| *it.topic() == *partition.topic)
@@ -75,8 +73,26 @@ impl<R: Runtime> Sites<R> {
                     .get(partition)
                     .is_some_and(|it| it.offset < committed.offset)
                 {
-                    rewind.groups_ahead.insert(group.group.clone());
+                    rewind.groups_ahead.insert(group.name.clone());
                 }
+                rewind.has_groups = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets the mirror replace the offsets that selected groups have committed in a topic before it became
+    /// a copy. A group with members keeps its own.
+    pub(super) async fn hand_over_offsets(&self, topic: &str) -> Result<(), MirrorError> {
+        let selection = Selection::of(&self.mirror)?;
+        for (group, mut standing) in self.local_groups(&|it| it == topic).await? {
+            // While the topic is being rewound, a commit does not count as a local one.
+            standing.offsets.retain(|at, _| standing.local.contains(at));
+            if !standing.offsets.is_empty()
+                && !group.may_have_members
+                && selection.has_group(&group.name)
+            {
+                groups::commit(&self.local, &group, standing.offsets).await?;
             }
         }
         Ok(())
@@ -88,15 +104,11 @@ impl<R: Runtime> Sites<R> {
         [from, to]: [&Link; 2],
         ends: &[i64],
     ) -> Result<(), MirrorError> {
-        for (group, offsets) in self.local_groups().await? {
+        for (group, standing) in self.local_groups(&|it| it == from.topic).await? {
             let mut carried = Offsets::new();
-            for (at, mut committed) in offsets {
-                if let Some(end) = ends
-                    .get(at.partition as usize)
-                    .filter(|_| *at.topic == *from.topic)
-                {
+            for (at, mut committed) in standing.offsets {
+                if let Some(end) = ends.get(at.partition as usize) {
                     committed.offset = committed.offset.min(*end);
-                    committed.leader_epoch = -1;
                     carried.insert(TopicPartition::new(&to.topic, at.partition), committed);
                 }
             }
@@ -109,12 +121,15 @@ impl<R: Runtime> Sites<R> {
             let topics = Some(vec![to.topic.clone()]);
             let known = self
                 .local
-                .call_coordinator(&group.group, &FetchMetadata { topics })
+                .call(Target::Broker(group.coordinator), &FetchMetadata { topics })
                 .await?;
             if known.topics.iter().all(|it| it.id.0 != to.id) {
-                return Err(later(&to.topic, "a coordinator does not know it yet"));
+                return Err(MirrorError::later(
+                    &to.topic,
+                    "a coordinator does not know it yet",
+                ));
             }
-            self.commit(&group, carried).await?;
+            groups::commit(&self.local, &group, carried).await?;
         }
         Ok(())
     }

@@ -9,14 +9,15 @@ use std::ops::Range;
 
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
-use highwater_client::calls::{DeleteRecords, OffsetSpec};
+use highwater_client::calls::DeleteRecords;
 use highwater_client::driver::Runtime;
 use highwater_meta::mirror::settings::{FLOOR, floor_ms};
 use highwater_meta::mirror::{Checkpoint, Link, Phase, SourceTopic, Step};
 
 use super::filling::Filling;
-use super::{Report, Rewind, later};
+use super::{Report, Rewind};
 use crate::MirrorError;
+use crate::bulk::partitions::Bound;
 use crate::sites::{Sites, for_partitions, offset};
 use crate::topics::{delete_retention_ms, original, set, settings_of};
 
@@ -55,8 +56,7 @@ impl<R: Runtime> Sites<R> {
     }
 
     async fn starts(&self, link: &Link, partitions: usize) -> Result<Vec<i64>, MirrorError> {
-        let start =
-            async |index| offset(&self.local, &link.topic, index, OffsetSpec::Beginning).await;
+        let start = async |index| offset(&self.local, &link.topic, index, Bound::Start).await;
         Ok(for_partitions(partitions, start).await?)
     }
 
@@ -121,9 +121,16 @@ impl<R: Runtime> Sites<R> {
         let (saved, starts) = self.save(rewind, ours, &ends, report).await?;
 
         let source = self.source_topics(Some(vec![ours.topic.clone()])).await?;
-        let mut wanted = self
-            .wanted_topic(original(ours, &source)?, 0, Default::default())
-            .await?;
+        let theirs = original((&ours.topic, ours.source_id), &source)?;
+        let start = async |index| offset(&self.source, &ours.topic, index, Bound::Start).await;
+        let mut wanted = SourceTopic {
+            name: theirs.name.clone(),
+            id: theirs.id.0,
+            starts: for_partitions(theirs.partitions.len(), start)
+                .await
+                .map_err(MirrorError::Source)?,
+            settings: self.mirror.settings.clone(),
+        };
         let mut common = Vec::new();
         for ((first, start), diverged) in wanted.starts.iter_mut().zip(starts).zip(diverged) {
             let mut checkpoint = Checkpoint::default();
@@ -200,9 +207,9 @@ impl<R: Runtime> Sites<R> {
                 before: common[partition as usize],
             };
             match self.local.call_leader(saved, partition, &call).await {
-                Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => {
-                    Err(later(saved, &format!("its leader still has {FLOOR}")))
-                }
+                Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => Err(
+                    MirrorError::later(saved, &format!("its leader still has {FLOOR}")),
+                ),
                 other => Ok(other?),
             }
         })

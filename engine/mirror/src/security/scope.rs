@@ -11,7 +11,7 @@ use highwater_security::acl::{Acl, PatternType, Permission, ResourceType, WILDCA
 
 /// A set of resource names.
 #[derive(Debug, Default)]
-pub(super) struct Names {
+pub(crate) struct Names {
     pub literals: BTreeSet<String>,
     /// Each stands for all names that begin with it, so the empty one stands for all.
     pub prefixes: BTreeSet<String>,
@@ -34,6 +34,13 @@ fn beginning_with<'a>(
 }
 
 impl Names {
+    pub fn all() -> Names {
+        Names {
+            prefixes: [String::new()].into(),
+            ..Names::default()
+        }
+    }
+
     /// What a regular expression matches, if it has only alternatives such as `orders` and `shop\..*`.
     pub fn of_pattern(pattern: &str) -> Option<Names> {
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-".contains(letter);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::{StreamExt, stream};
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_client::driver::Runtime;
@@ -11,9 +10,9 @@ use highwater_security::acl::{Acl, Operation, Permission, ResourceType, WILDCARD
 
 use super::scope::{Names, Scope, prefix_of};
 use crate::MirrorError;
+use crate::bulk::groups::offsets;
 use crate::description::describe;
-use crate::groups::offsets_of;
-use crate::sites::{CALLS_AT_ONCE, Sites, topics_of};
+use crate::sites::{Sites, topics_of};
 
 /// Begins the names of the topics that each cluster keeps for itself, which mirrors exclude by default.
 const INTERNAL: &str = "__";
@@ -126,15 +125,13 @@ impl<R: Runtime> Sites<R> {
         }
         // The copying of offsets reports the groups that the source cannot list.
         let (mut candidates, _) = self.source_groups().await?;
-        candidates.retain(|listed| with_acls.has(&listed.group) && !groups.has(&listed.group));
+        candidates.retain(|listed| with_acls.has(&listed.name) && !groups.has(&listed.name));
 
-        let mut results = stream::iter(&candidates)
-            .map(async |listed| (&listed.group, offsets_of(&self.source, listed, false).await))
-            .buffered(CALLS_AT_ONCE);
-        while let Some((group, offsets)) = results.next().await {
+        for (group, found) in offsets(&self.source, &candidates, &|it| topics.has(it), false).await
+        {
             // It also reports a group whose offsets cannot be read, which must not hold up other ACLs.
-            if offsets.is_ok_and(|offsets| offsets.keys().any(|at| topics.has(&at.topic))) {
-                groups.literals.insert(group.clone());
+            if found.is_ok_and(|it| !it.offsets.is_empty()) {
+                groups.literals.insert(group);
             }
         }
         Ok(groups)

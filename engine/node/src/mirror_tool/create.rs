@@ -31,6 +31,8 @@ move to TOPIC.diverged-ID.
 The mirror works with the rights of the user who has created or last replaced it.";
 /// How long the command waits for the first result of the nodes.
 const START_MS: u64 = 15_000;
+/// The way back of one topic ends after so many failures. The command then goes on when it is repeated.
+const REWIND_FAILURES_MAX: u32 = 100;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -67,6 +69,10 @@ pub struct Arguments {
     /// Also copy quotas.
     #[arg(long)]
     quotas: bool,
+    /// Topics that go on by themselves if the source deletes records before they are copied, such as
+    /// '.*-repartition'.
+    #[arg(long, value_name = "PATTERN")]
+    accept_loss: Option<String>,
     /// Give an existing mirror these options. Its topics stay in it, and so do the retention settings that
     /// --config does not name.
     #[arg(long)]
@@ -103,11 +109,13 @@ impl Arguments {
             acls: self.acls,
             quotas: self.quotas,
             state: State::Running,
+            accepted_losses: self.accept_loss.clone().unwrap_or_default(),
         }
     }
 }
 
 async fn rewind(sites: &Sites<Tokio>, it: &Rewind) -> Result<(), CommandError> {
+    let mut failures = 0;
     loop {
         let waiting = RefCell::new(Waiting::default());
         match sites
@@ -128,7 +136,8 @@ async fn rewind(sites: &Sites<Tokio>, it: &Rewind) -> Result<(), CommandError> {
                 ));
                 return Ok(());
             }
-            Err(error) if error.is_retriable() => {
+            Err(error) if error.is_retriable() && failures < REWIND_FAILURES_MAX => {
+                failures += 1;
                 warn(&error.to_string());
                 tokio::time::sleep(Duration::from_secs(2)).await;
             }
@@ -165,7 +174,8 @@ pub(super) async fn run(it: &Arguments) -> Result<(), CommandError> {
     let client = common.connect.connect().await?;
 
     let plan = Plan::of(it, &client).await?;
-    plan.notes().iter().for_each(|note| warn(note));
+    let account = plan.account();
+    account.sentences().iter().for_each(|note| warn(note));
     plan.deletions.announce();
     let action = plan.action();
     if !it
@@ -175,6 +185,7 @@ pub(super) async fn run(it: &Arguments) -> Result<(), CommandError> {
     {
         let mut document = Summary::empty().document(&plan.mirror);
         document["deletes"] = plan.deletions.to_json();
+        document["account"] = account.document();
         return Ok(print_either(
             common.json,
             &document,

@@ -1,17 +1,17 @@
 //! What `highwater mirror create` will do to the topics that this cluster has. Planning changes nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeSet;
 
 use highwater_cli_base::CommandError;
 use highwater_cli_base::confirmation::some_of;
 use highwater_cli_base::deletions::Forecast;
 use highwater_client::calls::{FetchMetadata, Target};
 use highwater_client::driver::on_tokio::{Client, Tokio};
+use highwater_meta::mirror::account::{Entry, Subject, Weight};
 use highwater_meta::mirror::{Definition, Description, Phase, State};
 use highwater_mirror::effects::OwnSettings;
-use highwater_mirror::rewind::{KeptSetting, Rewind};
-use highwater_mirror::{Selection, Sites, describe};
+use highwater_mirror::rewind::Rewind;
+use highwater_mirror::{Account, Selection, Sites, describe};
 
 use super::create::Arguments;
 use super::{deletions, failed};
@@ -136,11 +136,12 @@ impl Plan {
         self.rewinds.is_empty() && self.deletions.is_harmless()
     }
 
-    /// Names the partitions in which `ranges` finds offsets, if there are any.
-    fn offsets(&self, ranges: fn(&Rewind) -> &[Range<i64>]) -> Option<String> {
+    /// Names the offsets that the source lacks, if there are any.
+    fn diverged(&self) -> Option<String> {
         let mut all = Vec::new();
         for rewind in &self.rewinds {
-            for (index, range) in ranges(rewind)
+            for (index, range) in rewind
+                .diverged
                 .iter()
                 .enumerate()
                 .filter(|(_, it)| !it.is_empty())
@@ -169,55 +170,22 @@ impl Plan {
             text += &format!(" and make {} read-only", some_of(&topics));
         }
         text += &format!(", which deletes {}", self.deletions.amount());
-        if let Some(diverged) = self.offsets(|it| &it.diverged) {
+        if let Some(diverged) = self.diverged() {
             text += &format!(", and set aside the offsets that the source lacks: {diverged}");
         }
         text
     }
 
     /// What else an operator should know beforehand.
-    pub fn notes(&self) -> Vec<String> {
-        let mut notes = Vec::from_iter(self.kept.iter().map(|(key, value)| {
-            format!("the mirror keeps {key}={value}; --config changes that, and --follow-source drops it")
-        }));
-
-        let mut kept = BTreeMap::<_, Vec<_>>::new();
-        for rewind in &self.rewinds {
-            for setting in &rewind.kept {
-                kept.entry(setting)
-                    .or_default()
-                    .push(rewind.topic().to_owned());
-            }
-        }
-        for (
-            KeptSetting {
-                key,
-                value,
-                source_value,
-            },
-            topics,
-        ) in kept
-        {
-            notes.push(format!(
-                "{key} stays {value} for {}; the source has {source_value}",
-                some_of(&topics)
-            ));
-        }
-
-        notes.extend(self.offsets(|it| &it.missed).map(|missed| {
-            format!(
-                "the source has deleted newer offsets of {missed}; a partition that stops there goes on \
-                 after `highwater mirror resume --accept-loss`"
-            )
-        }));
-
-        let ahead = BTreeSet::from_iter(self.rewinds.iter().flat_map(|it| &it.groups_ahead));
-        if !ahead.is_empty() {
-            notes.push(format!(
-                "these groups go back to their offsets at the source, unless --groups leaves them out: {}",
-                some_of(&Vec::from_iter(ahead.into_iter().cloned()))
-            ));
-        }
-        notes
+    pub fn account(&self) -> Account {
+        let kept = self.kept.iter().map(|(key, value)| {
+            let text = format!(
+                "the mirror keeps {key}={value}; --config changes that, and \
+                                --follow-source drops it"
+            );
+            Entry::new(Subject::Settings, Weight::Note, text)
+        });
+        kept.chain(self.rewinds.iter().flat_map(Rewind::entries))
+            .collect()
     }
 }

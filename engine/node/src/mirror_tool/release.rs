@@ -1,22 +1,25 @@
 //! `highwater mirror promote`, `failover` and `delete`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use highwater_cli_base::CommandError;
 use highwater_cli_base::arguments::{self, duration};
 use highwater_cli_base::confirmation::{Confirmation, some_of};
 use highwater_cli_base::deletions::Forecast;
-use highwater_cli_base::output::{counted, line, or_dash, print_either, time_of_day, warn};
+use highwater_cli_base::output::{counted, line, or_dash, print_either, time_of_day};
 use highwater_cli_base::progress::Waiting;
 use highwater_client::config::Role;
 use highwater_client::driver::on_tokio::{Client, Tokio};
+use highwater_meta::mirror::account::Subject;
 use highwater_meta::mirror::{
     Definition, Description, MirroredTopic, PROMOTION_ID, State, Step, client_id,
 };
 use highwater_mirror::effects::OwnSettings;
-use highwater_mirror::promotion::{Attempt, End};
-use highwater_mirror::{Sites, change, promotion, status};
+use highwater_mirror::promotion::{Attempt, Promotion};
+use highwater_mirror::release::{self, End, Switch};
+use highwater_mirror::{Sites, change, chosen};
 use serde_json::json;
 
 use super::{Named, SourceAccess, deletions, failed, find, show};
@@ -44,7 +47,35 @@ pub struct Promote {
     /// Give up after this time.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     timeout: Option<Duration>,
+    /// Promote despite the entries of the account about these subjects, separated by commas.
+    #[arg(long, value_name = "SUBJECT", value_delimiter = ',')]
+    accept: Vec<Acceptable>,
 }
+
+/// The subjects of an account, except for the ends of the logs: giving those up is a failover.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Acceptable {
+    Topics,
+    History,
+    Groups,
+    Settings,
+    Rights,
+}
+
+impl Acceptable {
+    fn subject(self) -> Subject {
+        match self {
+            Acceptable::Topics => Subject::Topics,
+            Acceptable::History => Subject::History,
+            Acceptable::Groups => Subject::Groups,
+            Acceptable::Settings => Subject::Settings,
+            Acceptable::Rights => Subject::Rights,
+        }
+    }
+}
+
+/// A promotion ends after so many attempts in a row that could not even read the account.
+const FAILURES_MAX: u32 = 100;
 
 impl Arguments {
     fn subject(&self) -> String {
@@ -58,7 +89,7 @@ impl Arguments {
     fn print(
         &self,
         is_done: bool,
-        ends: &[End],
+        Switch { ends, account }: &Switch,
         obstacles: &[String],
         deletions: &Forecast,
         summary: &str,
@@ -71,30 +102,30 @@ impl Arguments {
             topic,
             partition,
             offset,
-            current_ms,
+            complete_ms,
         } in ends
         {
             table.row(vec![
                 topic.clone(),
                 partition.to_string(),
                 or_dash(*offset),
-                or_dash(current_ms.map(time_of_day)),
+                or_dash(complete_ms.map(time_of_day)),
             ]);
             rows.push(json!({
-                "topic": topic, "partition": partition, "end": offset, "until_ms": current_ms,
+                "topic": topic, "partition": partition, "end": offset, "until_ms": complete_ms,
             }));
         }
-        let mut text = if ends.is_empty() {
+        let table = if ends.is_empty() {
             String::new()
         } else {
             table.render()
-        } + &line(summary);
-        text.extend(obstacles.iter().map(|it| line(&format!("  {it}"))));
+        };
+        let text = table + &show::account_text(account) + &line(summary);
         Ok(print_either(
             self.named.common.json,
             &json!({
                 "executed": is_done, "partitions": rows, "waits_for": obstacles,
-                "deletes": deletions.to_json(),
+                "deletes": deletions.to_json(), "account": account.document(),
             }),
             &text,
         )?)
@@ -117,11 +148,6 @@ async fn find_promotable(named: &Named) -> Result<(Definition, Description), Com
             "the mirror is paused; resume it first".into(),
         ));
     }
-
-    // The notes end with the mirror, and clients are about to need the ACLs that were left out.
-    if mirror.acls {
-        status::notes(&all).iter().for_each(|note| warn(note));
-    }
     Ok((mirror, all))
 }
 
@@ -139,56 +165,73 @@ pub(super) async fn promote(
         access,
         idle,
         timeout,
+        accept,
     }: &Promote,
 ) -> Result<(), CommandError> {
     let (mirror, all) = find_promotable(&it.named).await?;
     let client = connect_for_mirror(&it.named).await?;
     let (sites, subject) = (access.connect(&client, &mirror).await?, it.subject());
-    let deletions = pending_deletions(
-        &sites,
-        &promotion::chosen(&all, &it.topics).map_err(failed)?,
-    )
-    .await;
+    let deletions = pending_deletions(&sites, &chosen(&all, &it.topics).map_err(failed)?).await;
     deletions.announce();
     let amount = deletions.amount();
     let executes = it.confirmation.allows(&format!(
         "stop copying {subject} for good, and accept producers here, which deletes {amount}"
     ))?;
 
-    let (deadline_ns, mut waiting) = (
-        timeout.map(|it| client.now().plus_ms(it.as_millis() as u64)),
-        Waiting::default(),
-    );
+    let promotion = Promotion {
+        topics: it.topics.clone(),
+        idle: *idle,
+        accepted: accept.iter().map(|it| it.subject()).collect(),
+        is_dry_run: !executes,
+    };
+    let (switch, obstacles) = wait_and_promote(&sites, &promotion, *timeout).await?;
+    let summary = match (obstacles.first(), executes) {
+        (Some(first), _) => format!("The promotion has to wait: {first}"),
+        (None, true) => format!("Promoted {subject}"),
+        (None, false) => format!("Would promote {subject}, which deletes {amount}"),
+    };
+    it.print(
+        executes && obstacles.is_empty(),
+        &switch,
+        &obstacles,
+        &deletions,
+        &summary,
+    )?;
+    obstacles
+        .is_empty()
+        .then_some(())
+        .ok_or(CommandError::Shown)
+}
+
+/// Returns the result of the last attempt, and what has held it up, if anything.
+async fn wait_and_promote(
+    sites: &Sites<Tokio>,
+    promotion: &Promotion,
+    timeout: Option<Duration>,
+) -> Result<(Switch, Vec<String>), CommandError> {
+    let now = || sites.local.now();
+    let deadline_ns = timeout.map(|it| now().plus_ms(it.as_millis() as u64));
+    let (mut waiting, mut failures) = (Waiting::default(), 0);
     loop {
-        let obstacles = match sites.try_promote(&it.topics, *idle, !executes).await {
-            Ok(Attempt::Ready(ends)) => {
-                drop(waiting);
-                let summary = if executes {
-                    format!("Promoted {subject}")
-                } else {
-                    format!("Would promote {subject}, which deletes {amount}")
-                };
-                return it.print(executes, &ends, &[], &deletions, &summary);
+        let mut switch = Switch::default();
+        let obstacles = match sites.try_promote(promotion).await {
+            Ok(Attempt::Ready(switch)) => return Ok((switch, Vec::new())),
+            Ok(Attempt::Waits(account)) => {
+                (switch.account, failures) = (account, 0);
+                promotion.obstacles(&switch.account).sentences()
             }
-            Ok(Attempt::Waits(obstacles)) => obstacles,
-            Err(error) if error.is_retriable() => vec![error.to_string()],
+            Err(error) if error.is_retriable() && failures < FAILURES_MAX => {
+                failures += 1;
+                vec![error.to_string()]
+            }
             Err(error) => return Err(failed(error)),
         };
-        if !executes || deadline_ns.is_some_and(|it| client.now().reached(it)) {
-            drop(waiting);
-            return it
-                .print(
-                    false,
-                    &[],
-                    &obstacles,
-                    &deletions,
-                    "The promotion has to wait:",
-                )
-                .and(Err(CommandError::Shown));
+        if promotion.is_dry_run || deadline_ns.is_some_and(|it| now().reached(it)) {
+            return Ok((switch, obstacles));
         }
         waiting
             .on(
-                client.now(),
+                now(),
                 &format!("Waiting (1 of {}): {}", obstacles.len(), obstacles[0]),
             )
             .await;
@@ -198,7 +241,7 @@ pub(super) async fn promote(
 pub(super) async fn fail_over(it: &Arguments, deletes: bool) -> Result<(), CommandError> {
     let (name, client) = (&it.named.name, it.named.common.connect.connect().await?);
     let (_, all) = find(&client, name).await?;
-    let topics = promotion::chosen(&all, &it.topics).map_err(failed)?;
+    let topics = chosen(&all, &it.topics).map_err(failed)?;
     let (count, and) = (
         counted(topics.len() as u64, "topic"),
         if deletes {
@@ -213,30 +256,19 @@ pub(super) async fn fail_over(it: &Arguments, deletes: bool) -> Result<(), Comma
         "make {count} writable without the records that are not copied{and}, which deletes {}",
         deletions.amount()
     );
-    if !it.confirmation.implied(topics.is_empty()).allows(&action)? {
-        return it.print(
-            false,
-            &promotion::ends(&client, &topics).await,
-            &[],
-            &deletions,
-            &format!("Would {action}"),
-        );
-    }
-    let ends = promotion::release(&client, name, &it.topics)
+    let executes = it.confirmation.implied(topics.is_empty()).allows(&action)?;
+    let switch = release::fail_over(&client, name, &it.topics, !executes)
         .await
         .map_err(failed)?;
-    if deletes {
+    if deletes && executes {
         change(&client, name, Step::Delete).await?;
     }
-    it.print(
-        true,
-        &ends,
-        &[],
-        &deletions,
-        &if deletes {
-            format!("Deleted the mirror {name}")
-        } else {
-            format!("Made {count} writable")
-        },
-    )
+
+    let topics = BTreeSet::from_iter(switch.ends.iter().map(|end| &end.topic));
+    let summary = match (executes, deletes) {
+        (false, _) => format!("Would {action}"),
+        (true, true) => format!("Deleted the mirror {name}"),
+        (true, false) => format!("Made {} writable", counted(topics.len() as u64, "topic")),
+    };
+    it.print(executes, &switch, &[], &deletions, &summary)
 }

@@ -1,14 +1,11 @@
 //! `highwater mirror list` and `describe`.
 
-use std::collections::BTreeMap;
-
 use highwater_cli_base::CommandError;
-use highwater_cli_base::confirmation::some_of;
 use highwater_cli_base::output::{Lean, Table, age, line, or_dash};
 use highwater_cli_base::watch::Report;
 use highwater_client::driver::on_tokio::Client;
 use highwater_mirror::status::Summary;
-use highwater_mirror::{describe, status};
+use highwater_mirror::{Account, describe, status};
 use serde_json::json;
 
 use super::find;
@@ -18,6 +15,14 @@ pub(super) fn table(headings: &[&'static str], left: usize) -> Table {
     Table::new(&Vec::from_iter(headings.iter().enumerate().map(
         |(at, it)| (*it, if at < left { Lean::Left } else { Lean::Right }),
     )))
+}
+
+/// One line for each entry, which begins with its weight.
+pub(super) fn account_text(account: &Account) -> String {
+    let lines = account.lines().into_iter();
+    lines
+        .map(|(label, text)| line(&format!("{label}: {text}")))
+        .collect()
 }
 
 pub(super) async fn list(client: &Client) -> Result<Report, CommandError> {
@@ -31,6 +36,7 @@ pub(super) async fn list(client: &Client) -> Result<Report, CommandError> {
             "FAILING",
             "LAG",
             "BEHIND",
+            "FAULTS",
         ],
         3,
     );
@@ -46,6 +52,7 @@ pub(super) async fn list(client: &Client) -> Result<Report, CommandError> {
             it.failing.to_string(),
             or_dash(it.lag_records.map(|lag| format!("{least}{lag}"))),
             or_dash(it.lag_ms.map(|lag| format!("{least}{}", age(lag)))),
+            it.faults.to_string(),
         ]);
     }
     Ok(Report::new(documents.into(), table.render()))
@@ -65,7 +72,7 @@ pub(super) async fn one(client: &Client, name: &str) -> Result<Report, CommandEr
         ],
         2,
     );
-    let (mut rows, mut problems) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut rows = Vec::new();
     for it in status::rows(&all, name, now_ms) {
         rows.push(it.document());
         table.row(vec![
@@ -77,35 +84,22 @@ pub(super) async fn one(client: &Client, name: &str) -> Result<Report, CommandEr
             or_dash(it.lag_records),
             or_dash(it.lag_ms.map(age)),
         ]);
-        if let Some(problem) = it.problem {
-            problems
-                .entry(problem)
-                .or_default()
-                .push(format!("{}-{}", it.topic, it.partition));
-        }
     }
+
+    let account = Account::reported(&all, name, now_ms);
     let mut document = Summary::of_mirror(&all, name, now_ms).document(&mirror);
     document["partitions"] = rows.into();
     document["notes"] = json!(status::notes(&all));
-    let mut text = line(&format!(
+    document["account"] = account.document();
+    let text = line(&format!(
         "The mirror {name} from {} is {}.",
         mirror.source,
         status::state_name(mirror.state)
     )) + "\n"
-        + &table.render();
-    text.extend(
-        problems
-            .iter()
-            .map(|(why, places)| line(&format!("{}: {why}", some_of(places)))),
-    );
-    text.extend(
-        status::notes(&all)
-            .into_iter()
-            .filter(|it| !problems.contains_key(&it[..]))
-            .map(|it| line(&format!("Note: {it}"))),
-    );
+        + &table.render()
+        + &account_text(&account);
     Ok(Report {
-        failure: (!problems.is_empty()).then_some(CommandError::Shown),
+        failure: account.has_faults().then_some(CommandError::Shown),
         ..Report::new(document, text)
     })
 }

@@ -2,11 +2,12 @@
 
 use clap::Args;
 use highwater_cli_base::CommandError;
-use highwater_cli_base::output::{counted, line};
+use highwater_cli_base::output::{counted, line, warn};
 use highwater_cli_base::progress::Waiting;
 use highwater_cli_base::watch::Report;
-use highwater_mirror::promotion;
+use highwater_meta::mirror::account::{Entry, Subject, Weight};
 use highwater_mirror::verify::Verified;
+use highwater_mirror::{Account, chosen};
 use serde_json::{Value, json};
 
 use super::{Named, SourceAccess, failed, find, show};
@@ -43,7 +44,7 @@ pub(super) async fn run(
 ) -> Result<(), CommandError> {
     let client = named.common.connect.connect().await?;
     let (mirror, all) = find(&client, &named.name).await?;
-    promotion::chosen(&all, topics).map_err(failed)?;
+    chosen(&all, topics).map_err(failed)?;
     let sites = access.connect(&client, &mirror).await?;
 
     let (mut results, mut equal, mut waiting) = (Vec::new(), 0, Waiting::default());
@@ -86,12 +87,26 @@ pub(super) async fn run(
         }
     }
     drop(waiting);
-    if results.is_empty() {
+
+    let account = sites.account(topics).await.map_err(failed)?;
+    if results.is_empty() && !account.entries().iter().any(leaves_records_out) {
         return Err(CommandError::Nothing(
             "the mirror has no partition to verify".into(),
         ));
     }
-    report(results, equal).print(named.common.json)
+    // The document is a list of partitions, so the entries go to standard error.
+    if named.common.json {
+        account.sentences().iter().for_each(|it| warn(it));
+    }
+    report(results, equal, &account).print(named.common.json)
+}
+
+/// Whether the clusters differ in records outside the ranges that were compared, other than by the lag.
+fn leaves_records_out(entry: &Entry) -> bool {
+    match entry.subject {
+        Subject::Topics | Subject::History => entry.weight != Weight::Note,
+        Subject::Records | Subject::Groups | Subject::Settings | Subject::Rights => false,
+    }
 }
 
 struct Compared<'a> {
@@ -101,7 +116,7 @@ struct Compared<'a> {
     problem: Option<String>,
 }
 
-fn report(results: Vec<Compared<'_>>, equal: u64) -> Report {
+fn report(results: Vec<Compared<'_>>, equal: u64, account: &Account) -> Report {
     let mut table = show::table(&COLUMNS, 1);
     let (mut rows, mut problems) = (Vec::new(), Vec::new());
     for Compared {
@@ -148,14 +163,18 @@ fn report(results: Vec<Compared<'_>>, equal: u64) -> Report {
         rows.push(row);
     }
     let text = format!(
-        "{}{}{} equal; {} with a problem\n",
+        "{}{}{}{} equal; {} with a problem\n",
         table.render(),
         problems.concat(),
+        show::account_text(account),
         counted(equal, "record"),
         counted(problems.len() as u64, "partition")
     );
+    let has_failed = !problems.is_empty()
+        || account.has_faults()
+        || account.entries().iter().any(leaves_records_out);
     Report {
-        failure: (!problems.is_empty()).then_some(CommandError::Shown),
+        failure: has_failed.then_some(CommandError::Shown),
         ..Report::new(rows.into(), text)
     }
 }

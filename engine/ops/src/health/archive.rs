@@ -126,7 +126,7 @@ pub(super) const RULES: &[Rule] = &[
         "`highwater mirror list` shows them, and `mirror describe` has the cause and the remedy.",
         |it| {
             let failing = mirrors(it, |mirror| {
-                mirror.failing > 0 || mirror.misses_topics && !mirror.is_paused
+                mirror.failing > 0 || mirror.faults > 0 && !mirror.is_paused
             });
             let topics = failing.iter().flat_map(|mirror| &mirror.failing_topics);
             Some(Finding {

@@ -246,7 +246,7 @@ const CASES: &[Case] = &[
     ("CompactionBlocked", "compaction-blocked", |it| it.compaction().blocked = 1),
     ("PurgeDelayed", "purge-delayed", |it| it.compaction().purge_waits_for = [(3, 1)].into()),
     ("MirrorFailing", "mirror-failing", |it| it.mirror(|mirror| mirror.failing = 1)),
-    ("MirrorFailing", "mirror-failing", |it| it.mirror(|mirror| mirror.misses_topics = true)),
+    ("MirrorFailing", "mirror-failing", |it| it.mirror(|mirror| mirror.faults = 1)),
     ("MirrorLagging", "mirror-lagging", |it| it.mirror(|mirror| mirror.lag_ms = Some(60_001))),
     ("TierFailing", "bucket-failing", |it| it.topic.tier_failing = 1),
     ("TierFailing", "bucket-failing", |it| it.core.tier.catalog_fails = true),
@@ -374,7 +374,7 @@ fn a_paused_mirror_neither_lags_nor_fails() {
     let mut figures = Figures::healthy();
     figures.mirror(|mirror| {
         mirror.is_paused = true;
-        mirror.misses_topics = true;
+        mirror.faults = 1;
         mirror.lag_ms = Some(3_600_000);
     });
     let found = figures.pass_minute(&mut History::default());

@@ -4,8 +4,10 @@ pub mod switching;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use highwater_base::prng::Prng;
 use highwater_client::calls::{
     CommittedOffset, CreateTopic, DeleteTopic, OffsetCommit, OffsetFetch, OffsetSpec, ProduceBatch,
@@ -16,11 +18,13 @@ use highwater_client::driver::any_runtime::Client;
 use highwater_client::driver::{ClientSettings, Runtime};
 use highwater_client::group::TopicPartition;
 use highwater_client::{ClientError, FetchedRecord};
-use highwater_meta::mirror::{COPIER_ID, Definition, Step};
+use highwater_meta::mirror::account::Subject;
+use highwater_meta::mirror::{COPIER_ID, Definition, PROMOTION_ID, Step};
 use highwater_mirror::copier::Host;
-use highwater_mirror::promotion::{Attempt, release};
+use highwater_mirror::promotion::{Attempt, Promotion};
+use highwater_mirror::release::{Switch, fail_over};
 use highwater_mirror::status::Summary;
-use highwater_mirror::{MirrorError, Sites, change, copier, describe, gap_marker, status};
+use highwater_mirror::{MirrorError, Sites, Team, change, copier, describe, gap_marker, status};
 use highwater_sim_machines::network::Network;
 use highwater_wire::records::RecordBatchBuilder;
 
@@ -47,7 +51,8 @@ pub struct Site(pub Range<usize>);
 
 struct Copier {
     machine: usize,
-    memory_bytes: usize,
+    team: Arc<Team>,
+    thread: usize,
 }
 
 impl Host for Copier {
@@ -62,8 +67,12 @@ impl Host for Copier {
         broker == self.node_id()
     }
 
-    fn memory_bytes(&self) -> usize {
-        self.memory_bytes
+    fn team(&self) -> &Arc<Team> {
+        &self.team
+    }
+
+    fn thread(&self) -> usize {
+        self.thread
     }
 
     async fn connect(&self, id: &str) -> Result<Client<Lan>, ClientError> {
@@ -107,11 +116,18 @@ impl Site {
             let mut prng = Prng::new(prng.next_u64());
             Lan::spawn(async move {
                 loop {
-                    let host = Copier {
-                        machine,
-                        memory_bytes: pick(&mut prng, &[2 << 20, 8 << 20]),
-                    };
-                    Lan::timeout(Duration::from_millis(prng.below(4000)), copier::run(host)).await;
+                    let threads = pick(&mut prng, &[1, 1, 2]);
+                    let team =
+                        Team::new(threads, pick(&mut prng, &[2 << 20, 8 << 20]), Lan::clock());
+                    let copiers = (0..threads).map(|thread| {
+                        let team = Arc::clone(&team);
+                        copier::run(Copier {
+                            machine,
+                            team,
+                            thread,
+                        })
+                    });
+                    Lan::timeout(Duration::from_millis(prng.below(4000)), join_all(copiers)).await;
                 }
             });
         }
@@ -230,7 +246,7 @@ pub async fn create_and_watch(
     }
     if ending == Ending::Failover {
         insist(&scene, &mut prng, async || {
-            release(&it.local, NAME, &[]).await
+            fail_over(&it.local, NAME, &[], false).await
         })
         .await;
     }
@@ -314,14 +330,46 @@ async fn calm(scene: &Shared) {
     Lan::sleep(10 * POLL).await;
 }
 
-async fn promote(scene: &Shared, it: &Sites<Lan>, site: &Site, prng: &mut Prng) -> Records {
+/// As `highwater mirror promote`, whose client has an id of its own.
+async fn promotion(
+    scene: &Shared,
+    prng: &mut Prng,
+    (sites, site): (&Sites<Lan>, &Site),
+    accepted: &[Subject],
+    is_dry_run: bool,
+) -> Switch {
+    let promoter = Sites {
+        local: site.connect(PROMOTION_ID).await,
+        ..sites.clone()
+    };
+    let promotion = Promotion {
+        topics: Vec::new(),
+        idle: POLL,
+        accepted: accepted.to_vec(),
+        is_dry_run,
+    };
     insist(scene, prng, async || {
-        match it.try_promote(&[], POLL, false).await? {
-            Attempt::Ready(_) => Ok(()),
-            Attempt::Waits(why) => Err(MirrorError::Other(why.join("; "))),
+        // The source may have deleted records before they were copied.
+        if accepted.contains(&Subject::History) {
+            change(
+                &sites.local,
+                &sites.mirror.name,
+                Step::AcceptLoss(Vec::new()),
+            )
+            .await?;
+        }
+        match promoter.try_promote(&promotion).await? {
+            Attempt::Ready(switch) => Ok(switch),
+            Attempt::Waits(account) => Err(MirrorError::Other(
+                promotion.obstacles(&account).sentences().join("; "),
+            )),
         }
     })
-    .await;
+    .await
+}
+
+async fn promote(scene: &Shared, it: &Sites<Lan>, site: &Site, prng: &mut Prng) -> Records {
+    promotion(scene, prng, (it, site), &[], false).await;
     calm(scene).await;
     let (original, copy) = (read(&it.source).await, read(&it.local).await);
     assert_within(&original, &copy, "the copy lacks a record");
@@ -330,19 +378,7 @@ async fn promote(scene: &Shared, it: &Sites<Lan>, site: &Site, prng: &mut Prng) 
         &original,
         "the source has not committed a record of the copy",
     );
-    let (late, end) = (
-        site.connect(COPIER_ID).await,
-        end_of(&it.local, PAYMENTS, 1).await,
-    );
-    let call = ProduceBatch {
-        topic: PAYMENTS,
-        partition: 1,
-        batch: &gap_marker(end..end + 1, -1),
-    };
-    assert!(
-        late.call_leader(PAYMENTS, 1, &call).await.is_err(),
-        "a copier appends after the promotion"
-    );
+    let late = site.connect(COPIER_ID).await;
     let call = OffsetCommit {
         group: GROUP.into(),
         generation: -1,
@@ -373,7 +409,19 @@ async fn promote(scene: &Shared, it: &Sites<Lan>, site: &Site, prng: &mut Prng) 
             )
         );
     }
+
+    // A leader accepts copiers until it learns of the promotion, and producers from then on.
     write(&it.local, 1).await;
+    let end = end_of(&it.local, PAYMENTS, 0).await;
+    let call = ProduceBatch {
+        topic: PAYMENTS,
+        partition: 0,
+        batch: &gap_marker(end..end + 1, -1),
+    };
+    assert!(
+        late.call_leader(PAYMENTS, 0, &call).await.is_err(),
+        "a copier appends after the promotion"
+    );
     let counts = &mut scene.borrow_mut().counts;
     counts.promotions += 1;
     counts.mirrored_records += copy.len() as u64;

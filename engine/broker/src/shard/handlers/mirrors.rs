@@ -74,6 +74,10 @@ pub(super) fn handle(
         _ if cluster_version < version::MIRRORS => {
             "mirrors need a later cluster version; run `highwater cluster upgrade`".to_owned()
         }
+        Ok((_, step)) if step.needs_accounts() && cluster_version < version::MIRROR_ACCOUNTS => {
+            "this needs cluster version 6; update all nodes and run `highwater cluster upgrade`"
+                .to_owned()
+        }
         Ok((name, step)) => {
             return owners.request_change(cx, arrived, encode, Change::Mirror(name, step));
         }
@@ -92,6 +96,13 @@ fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
         // The notes may name any topic or group.
         if !access.allows(Operation::Alter, ResourceType::Cluster, CLUSTER) {
             page.notes.clear();
+            for entry in page.reports.iter_mut().flat_map(|it| &mut it.entries) {
+                entry
+                    .topic
+                    .take_if(|it| !access.sees(ResourceType::Topic, it));
+                entry.group = None;
+                entry.text = "only a user with Alter on the cluster gets the details".to_owned();
+            }
             page.topics
                 .retain(|it| access.sees(ResourceType::Topic, &it.link.topic));
         }

@@ -183,6 +183,7 @@ impl Shard {
                     if some.start == 0 {
                         topics.push(TopicFigures {
                             name: topic.name.to_string(),
+                            mirror: topic.config.mirror.clone(),
                             ..TopicFigures::default()
                         });
                     }

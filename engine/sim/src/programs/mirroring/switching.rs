@@ -14,12 +14,13 @@ use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
 use highwater_client::group::TopicPartition;
 use highwater_client::{ClientError, FetchedRecord};
+use highwater_meta::mirror::account::Subject;
 use highwater_meta::mirror::{COPIER_ID, Definition, Phase, Step};
-use highwater_mirror::promotion::{Attempt, release};
+use highwater_mirror::release::fail_over;
 use highwater_mirror::{MirrorError, Sites, change, describe};
 use highwater_wire::records::RecordBatchBuilder;
 
-use super::{POLL, Records, Site, calm, end_of, insist, try_read_topic};
+use super::{POLL, Records, Site, calm, end_of, insist, promotion, try_read_topic};
 use crate::lan::Lan;
 use crate::programs::{make_topic, patiently, pause};
 use crate::scene::Shared;
@@ -165,14 +166,14 @@ impl Operator {
 
     /// With `is_dry_run` it only waits until the copy is complete.
     async fn promote(&mut self, sites: &Sites<Lan>, is_dry_run: bool) {
-        self.insist(async || {
-            // The source may have deleted records before they were copied.
-            change(&sites.local, MIRROR, Step::AcceptLoss(Vec::new())).await?;
-            match sites.try_promote(&[], POLL, is_dry_run).await? {
-                Attempt::Ready(_) => Ok(()),
-                Attempt::Waits(why) => not_yet(why.join("; ")),
-            }
-        })
+        let standby = (sites, &self.sites[self.roles().1]);
+        promotion(
+            &self.scene,
+            &mut self.prng,
+            standby,
+            &[Subject::History],
+            is_dry_run,
+        )
         .await;
     }
 
@@ -247,7 +248,7 @@ impl Operator {
         if self.prng.chance(1, 3) {
             self.promote(&sites, false).await;
         } else {
-            self.insist(async || release(&sites.local, MIRROR, &[]).await)
+            self.insist(async || fail_over(&sites.local, MIRROR, &[], false).await)
                 .await;
             // The first diverged record has the key of a copied one.
             self.next_key -= 1;

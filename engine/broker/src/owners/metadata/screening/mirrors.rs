@@ -21,7 +21,7 @@ const REWINDING: &[Operation] = &[Read, Write, Create, Delete, AlterConfigs];
 const TAKE_OVER: &str = "take the mirror over with `highwater mirror create --replace`";
 
 pub(super) fn check(access: Access<'_>, mirror: &str, step: &Step) -> Checked {
-    let operation = if matches!(step, Step::Describe(..)) {
+    let operation = if matches!(step, Step::Describe(..) | Step::Marks(_)) {
         Describe
     } else {
         Alter
@@ -32,6 +32,7 @@ pub(super) fn check(access: Access<'_>, mirror: &str, step: &Step) -> Checked {
         Step::Describe(..)
         | Step::Report(_)
         | Step::Notes(..)
+        | Step::Account(_)
         | Step::Delete
         | Step::SetState(State::Running | State::Paused) => {}
         Step::Define { definition, .. } => check_definition(access, definition)?,
@@ -51,6 +52,10 @@ pub(super) fn check(access: Access<'_>, mirror: &str, step: &Step) -> Checked {
                 on_topic_id(access, &[Write], *id)?;
             }
         }
+        Step::Marks(keys) => keys
+            .iter()
+            .try_for_each(|(id, _)| on_topic_id(access, &[Read], *id))?,
+        Step::Mark((id, _), _) => on_topic_id(access, &[Read], *id)?,
         Step::Topic(source) => check_copy(access, source)?,
         Step::Adopt(link) => on_topic(access, REWINDING, &link.topic)?,
         Step::Rebuild(source, former) => {
