@@ -62,7 +62,7 @@ class Java(Server):
     """A running main class or source file. Its log and temporary files are in `directory`."""
 
     # The JVM exits with 143 after SIGTERM.
-    CODES = (0, 143)  # type: ignore[assignment]
+    CODES = (0, 143)
 
     def __init__(self, name: str, directory: Path, *arguments: object) -> None:
         self.NAME = name

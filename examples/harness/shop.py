@@ -3,6 +3,7 @@
 import os
 import random
 import subprocess
+from collections.abc import Callable
 
 from harness import java
 from harness.client import NOTHING, Client, Offsets, Pair, Record, pairs, table
@@ -100,12 +101,22 @@ def start_kafka(example: Example, shop: Shop) -> Client:
     return kafka
 
 
-def roll_back(example: Example, shop: Shop, kafka: Client, ends: dict[str, Offsets]) -> None:
+def roll_back(example: Example, shop: Shop, kafka: Client, copy_back: Callable[[], object]) -> None:
+    """Lets the applications work on Highwater, and then return to Kafka."""
     highwater = example.client
     for _ in example.rounds(2):
         shop.write(highwater)
     drain(highwater)
     example.clean(CUSTOMERS)
+
+    copy_back()
+    compare(shop, highwater, kafka)
+    check_groups_resume(shop, kafka)
+    example.say("rolled back: Kafka has the records written to Highwater, and the groups resumed")
+
+
+def copy_by_hand(highwater: Client, kafka: Client, ends: dict[str, Offsets]) -> None:
+    """The rollback without a mirror. `ends` are those of Highwater at the cutover."""
     for topic, offsets in ends.items():
         for partition, offset in offsets.items():
             consume = ["consume", topic, "-p", str(partition), "-o", f"{offset}:end", "--raw"]
@@ -113,9 +124,6 @@ def roll_back(example: Example, shop: Shop, kafka: Client, ends: dict[str, Offse
             raw(kafka, ["produce", topic, "--raw"], batches)
     for group in DRAINED:
         kafka.run("group", "reset-offsets", group, "--all-topics", "--to-latest", "--execute")
-    compare(shop, highwater, kafka)
-    check_groups_resume(shop, kafka)
-    example.say("rolled back: Kafka has the records written to Highwater, and the groups resumed")
 
 
 def raw(client: Client, words: list[str], stdin: bytes) -> bytes:

@@ -145,7 +145,7 @@ def test_json_is_what_its_schema_says(args):
             other.run("highwater topic create far")
             for line in (f"create m --source {source.address} --topics far", "list", "describe m",
                          "pause m", "resume m", "verify m", "failover m --dry-run",
-                         "promote m --idle 0s --yes", "delete m"):
+                         "promote m --idle 0s --yes", "rollback m --dry-run", "delete m"):
                 validate(f"mirror {line}")
         # A throttled move lasts long enough to be listed and cancelled.
         shell.run("highwater partition move read 0 --to 1")

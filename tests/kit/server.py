@@ -77,7 +77,7 @@ class Server:
     START_S = 180
     STOP_S = 120
     # Exit codes of an end in good order.
-    CODES = (0,)
+    CODES: tuple[int, ...] = (0,)
     LINES_MAX = 1000
     # What is raised when it does not start, do or end what it should.
     Failure = RuntimeError

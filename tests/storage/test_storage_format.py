@@ -277,6 +277,19 @@ def a_mirror(args, scratch):
     assert found.superblock["format_version"] == 4, found.superblock
 
 
+@explains
+def a_rollback(args, scratch):
+    data_dir = scratch()
+    with running(args, sets=SETS) as source, running(args, data_dir, sets=SETS) as broker:
+        command(source, "topic", "create", "trades")
+        mirror = Mirror(broker, source).create("--accept-loss=trades")
+        mirror.run("promote", "--idle=100ms", "--yes")
+        command(broker, "produce", "trades", "-mx")
+        mirror.run("rollback", "--yes")
+    found = read_directory(data_dir, document())
+    assert found.superblock["format_version"] == 5, found.superblock
+
+
 def change_metadata_often(broker):
     """Makes topics and so many changes of them that the metadata log is written anew."""
     names = [f"topic-{number}" for number in range(TOPICS)]

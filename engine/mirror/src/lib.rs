@@ -26,6 +26,7 @@ pub mod promotion;
 mod reader;
 pub mod release;
 pub mod rewind;
+pub mod rollback;
 mod security;
 mod session;
 mod sites;

@@ -4,6 +4,7 @@ mod create;
 mod deletions;
 mod plan;
 mod release;
+mod rollback;
 mod show;
 mod verify;
 
@@ -72,6 +73,9 @@ pub enum MirrorCommand {
     /// Make the topics writable now, without the records that are not copied.
     #[command(after_help = "Examples:\n  highwater mirror failover east --yes")]
     Failover(release::Arguments),
+    /// Copy what was written here since the switch back to the source, with the offsets of the groups.
+    #[command(after_help = rollback::HELP)]
+    Rollback(rollback::Arguments),
     /// Remove a mirror. Its topics stay, and become writable as after a failover.
     #[command(after_help = "Examples:\n  highwater mirror delete old")]
     Delete {
@@ -192,6 +196,7 @@ pub fn run(command: MirrorCommand) -> ExitCode {
             MirrorCommand::Verify(it) => verify::run(&it).await,
             MirrorCommand::Promote(it) => release::promote(&it).await,
             MirrorCommand::Failover(it) => release::fail_over(&it, false).await,
+            MirrorCommand::Rollback(it) => rollback::run(&it).await,
             MirrorCommand::Delete {
                 named,
                 confirmation,
