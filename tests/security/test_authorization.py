@@ -168,6 +168,7 @@ ROUTES = {
     "/v1/cluster/download": ("topic=hidden&partition=0&offset=0&part=value", 404),
     "/v1/cluster/group": ("group=hidden", 404),
     "/v1/cluster/mirror": ("mirror=other", 404),
+    "/v1/cluster/copy": ("topic=hidden", 404),
     "/v1/cluster/quotas": ("", 403),
 }
 # As in Kafka, Describe on the cluster allows these listings in full.

@@ -191,7 +191,8 @@ type Responses = {
   "cluster/groups": Listing<GroupSummary>;
   "cluster/group": Group;
   "cluster/mirrors": Listing<Mirror>;
-  "cluster/mirror": Listing<MirroredPartition>;
+  "cluster/mirror": Listing<MirroredPartition> & { account: { label: string; text: string }[] };
+  "cluster/copy": { mirror: string | null };
   "cluster/transactions": Listing<Transaction>;
   "cluster/users": Listing<{ user: string; mechanisms: string[] }>;
   "cluster/roles": Listing<Fields>;
@@ -206,6 +207,7 @@ interface MirrorLag {
 }
 
 interface Mirror extends MirrorLag {
+  faults: number;
   name: string;
   source: string;
   partition_count: number;

@@ -7,6 +7,7 @@ import { bytes, rate, sum } from "../format.js";
 import { assignments, dialog, field, input } from "../forms.js";
 import { figure } from "../table.js";
 import { groupList } from "./groups.js";
+import { copyNote } from "./mirrors.js";
 import { deleteRecords, produceRecord } from "./record-changes.js";
 import { recordBrowser } from "./records.js";
 import { topicSettings } from "./settings.js";
@@ -187,13 +188,17 @@ export function topicPage(view) {
     { "topics/records": recordBrowser, "topics/settings": topicSettings, "topics/groups": groupList }[
       view.path
     ] ?? partitionList;
+  const writers = [
+    view.action("Produce a record", () => produceRecord(topic)),
+    view.action("Add partitions", () => growTopic(topic)),
+  ];
   return [
     h("h1", {}, topic),
+    copyNote(view, topic, writers),
     h(
       "div",
       { class: "row" },
-      view.action("Produce a record", () => produceRecord(topic)),
-      view.action("Add partitions", () => growTopic(topic)),
+      writers,
       view.action("Delete records", () => deleteRecords(topic)),
       view.action("Delete topic", () => deleteTopic(topic)),
     ),
