@@ -136,6 +136,8 @@ counts! {
     rewinds: "topics that a mirror rewound",
     site_switches: "switches between mirrored sites",
     recreated_sources: "recreated sources of mirrors",
+    truncated_sources: "truncated sources of mirrors",
+    migrations: "migrations of applications",
     unclean_elections: "unclean elections",
     failed_racks: "failed racks",
     healed_nodes: "healed nodes",

@@ -155,6 +155,7 @@ fn guarantees_hold_with_mirrors() {
     };
     let counts = counts_of(&Vec::from_iter((1..17).map(plan)));
     assert!(counts.mirrored_records > 0 && counts.rewinds > 0 && counts.recreated_sources > 0);
+    assert!(counts.migrations > 0);
 }
 
 #[test]

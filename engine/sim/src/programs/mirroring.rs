@@ -1,5 +1,6 @@
 //! The copiers and the operator of a mirror, and the comparison of both clusters.
 
+pub mod migrating;
 pub mod switching;
 
 use std::collections::BTreeMap;

@@ -4,6 +4,7 @@ use highwater_base::prng::Prng;
 
 use super::{Report, World};
 use crate::plan::{Kind, Plan};
+use crate::programs::mirroring::migrating::Migration;
 use crate::programs::mirroring::switching::Operator;
 use crate::programs::mirroring::{self, Ending, Site};
 use crate::programs::transactional::{Habit, pay, process};
@@ -81,7 +82,8 @@ pub(super) fn run(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
         |it| mirroring::end(it, sites.clone(), ending, own()),
         faults_ms.max(1),
     );
-    switch_sites(&mut world, sites, ending, own());
+    switch_sites(&mut world, sites.clone(), ending, own());
+    migrate(&mut world, sites, own());
     world.report(Default::default())
 }
 
@@ -101,4 +103,50 @@ fn switch_sites(world: &mut World, sites: [Site; 2], ending: Ending, mut prng: P
         let faults_ms = 1 + prng.below(world.shape.faults_ms + 1);
         operator = world.run_to_end("the sites switch", |_| operator.switch(), faults_ms);
     }
+}
+
+/// In half of the runs, applications move to the second site one by one.
+fn migrate(world: &mut World, sites: [Site; 2], mut prng: Prng) {
+    if prng.chance(1, 2) {
+        return;
+    }
+    let (is_single, own) = (sites[0].0.len() == 1, Prng::new(prng.next_u64()));
+    let faults_ms = |world: &mut World, prng: &mut Prng| {
+        world.scene.borrow_mut().is_busy = true;
+        1 + prng.below(world.shape.faults_ms / 2 + 1)
+    };
+
+    let ms = faults_ms(world, &mut prng);
+    let mut migration = world.run_to_end(
+        "the migration begins",
+        |it| Migration::begin(it, sites, own),
+        ms,
+    );
+    if is_single && prng.chance(1, 4) {
+        migration = truncate_source(world, migration);
+    }
+    let ms = faults_ms(world, &mut prng);
+    world.run_to_end("the migration ends", |_| migration.switch(), ms);
+}
+
+/// The only node of the source goes back to a backup, and so loses records that were copied.
+fn truncate_source(world: &mut World, migration: Migration) -> Migration {
+    let restart = |world: &mut World| {
+        world.heal();
+        world.settle("both clusters are ready", World::are_all_ready);
+    };
+    world.machines.lose_power(0);
+    let backup = world.machines.disk(0).clone();
+    restart(world);
+    let migration = world.run_to_end(
+        "records are copied",
+        |_| migration.write_doomed_records(),
+        0,
+    );
+
+    world.machines.lose_power(0);
+    *world.machines.disk(0) = backup;
+    restart(world);
+    world.scene.borrow_mut().counts.truncated_sources += 1;
+    migration
 }
