@@ -8,8 +8,8 @@ from pathlib import Path
 from kit.binary import existing, target_dir
 
 from . import (
-    builds, client, cluster_command, compaction, console, consume, durable, fairness, footprint,
-    isolation, kerberos, many_partitions, mirrors, omission, pace, page_commands,
+    builds, client, cluster_command, compaction, console, consume, cutover, durable, fairness,
+    footprint, isolation, kerberos, many_partitions, mirrors, omission, pace, page_commands,
     queues, report, security, stock_producer, tiering, transactions,
 )
 from .bench import Bench
@@ -17,6 +17,7 @@ from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors
 
 SUITES = {
     "compaction": (compaction, "passes of log compaction, beside Apache Kafka"),
+    "cutover": (cutover, "what a mirror costs at scale, beside another build"),
     "mirrors": (mirrors, "a mirror of Apache Kafka, beside MirrorMaker 2"),
     "pace": (pace, "the precision and memory of `bench replay`"),
     "queues": (queues, "a share group, beside Apache Kafka"),
@@ -128,6 +129,9 @@ def parse(arguments):
     commands.choices["queues"].add_argument(
         "--baseline", type=existing, metavar="BINARY",
         help="another highwater to measure instead of Kafka, in alternating rounds",
+    )
+    commands.choices["cutover"].add_argument(
+        "--baseline", type=existing, metavar="BINARY", help="another highwater, as the target",
     )
     for command in (floor, omitting):
         add_common(command)

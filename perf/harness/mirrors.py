@@ -1,14 +1,9 @@
 """`perf/run mirrors`: a mirror from Apache Kafka, beside MirrorMaker 2."""
 
-import contextlib
 import os
-import queue
 import signal
-import socket
-import socketserver
 import subprocess
 import sys
-import threading
 import time
 from argparse import Namespace
 from pathlib import Path
@@ -20,6 +15,7 @@ from kit.binary import ROOT
 from kit.connection import Connection
 from kit.procedures import command
 from kit.records import record_batch
+from kit.relay import Relay
 from kit.server import Server
 from kit.waiting import until
 
@@ -38,40 +34,6 @@ examples:
 KEYS = ["mirror_cpu_ratio", "mirror_lag_ratio", "mirror_producer_p99_ratio", "mirror_far_ratio"]
 HEAD = ["measured", "unit", "against (min..max)", "Highwater (min..max)", "value", "target", "met"]
 RECORD_BYTES, ROUND_TRIP_S = 1000, 0.05
-
-
-class Distance(socketserver.ThreadingTCPServer):
-    """A proxy that delays requests, and does not limit the bandwidth."""
-
-    daemon_threads, delay_s = True, 0.0
-
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
-        self.port, self.address = machine.free_ports(), f"127.0.0.1:{self.server_address[1]}"
-        threading.Thread(target=self.serve_forever, daemon=True).start()
-
-    def finish_request(self, client: Any, _: object) -> None:
-        waiting = queue.SimpleQueue[tuple[float, bytes]]()
-
-        def read() -> None:
-            with contextlib.suppress(OSError):
-                while data := client.recv(1 << 16):
-                    waiting.put((time.monotonic() + self.delay_s, data))
-            waiting.put((0, b""))
-
-        def respond() -> None:
-            buffer = memoryview(bytearray(1 << 20))
-            with contextlib.suppress(OSError):
-                while count := server.recv_into(buffer):
-                    client.sendall(buffer[:count])
-
-        with socket.create_connection(("127.0.0.1", self.port)) as server:
-            for end, work in ((client, read), (server, respond)):
-                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                threading.Thread(target=work, daemon=True).start()
-            for due, data in iter(waiting.get, (0, b"")):
-                time.sleep(max(0, due - time.monotonic()))
-                server.sendall(data)
 
 
 def end_of(server: Any, topic: str = "bulk") -> int:
@@ -174,7 +136,7 @@ def producer_p99(bench: Bench, source: Any, *words: str) -> tuple[float, float]:
         return quiet, beside
 
 
-def compare(bench: Bench, source: Any, distance: Distance, records: int) -> list[Line]:
+def compare(bench: Bench, source: Any, distance: Relay, records: int) -> list[Line]:
     theirs, ours, rounds = of_mirror_maker(bench, source, records), [], range(bench.rounds)
     rates: dict[float, list[float]] = {0: [], ROUND_TRIP_S: []}
     for _ in rounds:
@@ -205,7 +167,7 @@ def measure(bench: Bench, options: Namespace) -> list[Line]:
     subprocess.run([sys.executable, "-c", "from harness import java; java.fetch()"],
                    cwd=ROOT / "examples", check=True)
     fetch()
-    with (machine.directory("source", Path("/dev/shm")) as path, Distance() as distance,
+    with (machine.directory("source", Path("/dev/shm")) as path, Relay() as distance,
           ApacheKafka(path, proxy=(distance.port, distance.address)) as source):
         commands.output(bench.broker, "topic", "create", "bulk", "live", address=source.address)
         return compare(bench, source, distance, 30_000 if options.quick else 120_000)
