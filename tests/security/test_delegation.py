@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 from argparse import Namespace
 from collections.abc import Iterator
 from pathlib import Path
@@ -26,6 +27,8 @@ pytestmark = pytest.mark.middle
 PROMOTE = ("mirror", "promote", "copy", "--idle=100ms", "--timeout=30s", "--yes")
 LETTERS = ("group", "config", "workers", "errors.deadletterqueue.topic.name=dead")
 NO_RECORD = 3
+# The copier is denied its checkpoint or its append, whichever is due first.
+COPY_DENIED = r"fault: topic shop\.orders: .*owner .*lacks"
 SUPER_USERS = "super_users=User:admin;Group:platform"
 
 
@@ -61,12 +64,15 @@ def create(source: Any, *words: str) -> list[str]:
     return ["mirror", "create", "copy", "--source", source.address, *words]
 
 
-def shows(site: Site, *phrases: str) -> None:
+def shows(site: Site, *patterns: str) -> None:
     def status() -> str:
         words = ("mirror", "describe", "copy", "--command-config", site.properties)
         return str(commands.run(site.binary, *words).stdout)
 
-    until(lambda: all(map(status().count, phrases)), lambda: f"{phrases} in {status()}", 40, 0.3)
+    def has_all(text: str) -> bool:
+        return all(re.search(pattern, text) for pattern in patterns)
+
+    until(lambda: has_all(status()), lambda: f"{patterns} in {status()}", 40, 0.3)
 
 
 def read(site: Site, topic: str = "shop.orders") -> list[str]:
@@ -202,7 +208,7 @@ def test_a_revoked_right_stops_only_its_topic(args: Namespace, path: Path) -> No
         site.allow("operator", "write", "--topic=shop.orders", "--deny")
         for topic in ("shop.orders", "shop.other"):
             command(source, "produce", topic, "-msecond")
-        shows(site, "owner lacks")
+        shows(site, COPY_DENIED)
         until(lambda: read(site, "shop.other") == ["second"], "the other topic is copied")
         assert read(site) == ["first"]
 
@@ -223,7 +229,7 @@ def test_a_deleted_owner_is_replaced_in_a_cluster(args: Namespace, path: Path) -
         site.admin("user", "delete", "operator", "--yes")
         shows(site, "User:operator was deleted")
         command(source, "produce", "shop.orders", "-msecond")
-        shows(site, "the copy: the mirror's owner lacks")
+        shows(site, COPY_DENIED)
         assert read(site) == ["first"]
 
         site.admin(*create(source, "--replace"))
