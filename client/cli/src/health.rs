@@ -147,7 +147,22 @@ fn unknown(why: &str, remedy: &str) -> Condition {
 }
 
 /// The conditions that the nodes report, each within `timeout`.
-async fn of_nodes(client: &Client, cluster: &ClusterDescription, timeout: Duration) -> Verdict {
+pub(crate) async fn of_nodes(
+    client: &Client,
+    cluster: &ClusterDescription,
+    timeout: Duration,
+) -> Verdict {
+    // Requests to single brokers need their present addresses.
+    let is_known = |broker: &DescribedBroker| {
+        client.with_metadata(|metadata| {
+            let known = metadata.broker(broker.id);
+            known.is_some_and(|it| it.host == broker.host && i32::from(it.port) == broker.port)
+        })
+    };
+    if !cluster.brokers.iter().all(|it| it.fenced || is_known(it)) {
+        let _ = tokio::time::timeout(timeout, client.refresh(Some(Vec::new()))).await;
+    }
+
     let up = cluster.brokers.iter().filter(|it| !it.fenced);
     let reports = up.map(async |it| {
         (
@@ -188,10 +203,19 @@ pub(crate) async fn verdict(
     replicas: &Replicas,
     timeout: Duration,
 ) -> Verdict {
-    // Requests to single brokers need their addresses.
-    let _ = tokio::time::timeout(timeout, client.refresh(Some(Vec::new()))).await;
+    let reported = of_nodes(client, cluster, timeout).await;
+    complete(client, cluster, replicas, reported, timeout).await
+}
+
+/// Adds the conditions of the metadata to the result of [`of_nodes`].
+pub(crate) async fn complete(
+    client: &Client,
+    cluster: &ClusterDescription,
+    replicas: &Replicas,
+    mut verdict: Verdict,
+    timeout: Duration,
+) -> Verdict {
     let of_metadata = overview(cluster, replicas).conditions();
-    let mut verdict = of_nodes(client, cluster, timeout).await;
 
     // A script that has just seen a node return must not fail on what another node has not heard yet.
     if of_metadata.is_empty() && verdict.faults().any(|it| HEARSAY.contains(&&it.name[..])) {

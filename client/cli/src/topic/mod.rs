@@ -9,8 +9,8 @@ pub(crate) mod tiers;
 use clap::{Args, Subcommand};
 use highwater_base::ErrorCode;
 use highwater_client::calls::{
-    CreatePartitions, CreateTopic, DescribeCluster, FetchMetadata, ListReassignments, OffsetSpec,
-    Target,
+    ClusterDescription, CreatePartitions, CreateTopic, DescribeCluster, FetchMetadata,
+    ListReassignments, OffsetSpec, Target,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::metadata::MetadataAnswer;
@@ -193,11 +193,18 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), CommandError> {
     }
 }
 
-/// An empty one if the broker cannot describe its cluster.
-async fn verdict(client: &Client, metadata: &MetadataAnswer) -> Verdict {
-    let Ok(cluster) = client.call(Target::Any, &DescribeCluster).await else {
-        return Verdict::default();
-    };
+/// The cluster and the conditions of its nodes; `None` if the broker cannot describe its cluster.
+async fn reports(client: &Client) -> Option<(ClusterDescription, Verdict)> {
+    let cluster = client.call(Target::Any, &DescribeCluster).await.ok()?;
+    let reported = crate::health::of_nodes(client, &cluster, VERDICT_TIMEOUT).await;
+    Some((cluster, reported))
+}
+
+async fn verdict(
+    client: &Client,
+    metadata: &MetadataAnswer,
+    (cluster, reported): (ClusterDescription, Verdict),
+) -> Verdict {
     // Only a replica that is not in sync can be on its way, and not every user may list reassignments.
     let mut replicas = Replicas::of(metadata, &[]);
     if !replicas.under_replicated.is_empty() && cluster.controller_id.is_some() {
@@ -210,15 +217,22 @@ async fn verdict(client: &Client, metadata: &MetadataAnswer) -> Verdict {
             &moving.await.ok().and_then(Result::ok).unwrap_or_default(),
         );
     }
-    crate::health::verdict(client, &cluster, &replicas, VERDICT_TIMEOUT).await
+    crate::health::complete(client, &cluster, &replicas, reported, VERDICT_TIMEOUT).await
 }
 
 async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, CommandError> {
     let names = Names::parse(&arguments.names, arguments.syntax)?;
-    let metadata = client
-        .call(Target::Any, &FetchMetadata { topics: None })
-        .await?;
-    let verdict = verdict(client, &metadata).await;
+    // The nodes evaluate their conditions while the metadata is on its way.
+    let (reports, metadata) = tokio::join!(
+        biased;
+        reports(client),
+        client.call(Target::Any, &FetchMetadata { topics: None })
+    );
+    let metadata = metadata?;
+    let verdict = match reports {
+        Some(reports) => verdict(client, &metadata, reports).await,
+        None => Verdict::default(),
+    };
     // Scripts cut columns out of the table, so the conditions go to standard error.
     for fault in verdict.faults() {
         crate::output::complain(&format_args!("{}: {}", fault.severity.name(), fault.text()));
