@@ -149,6 +149,10 @@ pub(crate) fn fit_machine(config: &NodeConfig) -> Result<(NodeConfig, CpuChoice)
             ))
         })?;
     }
+    if config.lock_memory {
+        highwater_reactor::lock_memory()
+            .map_err(|error| BootError(format!("lock_memory is true, but {error}")))?;
+    }
     let mut config = fit_memory(config, cores)?;
     // Clients see this path, and do not know where this process was started.
     config.data_dir = std::path::absolute(&config.data_dir).map_err(BootError::of)?;

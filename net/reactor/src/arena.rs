@@ -63,7 +63,11 @@ impl Chunk {
 impl Region for Chunk {
     unsafe fn release(&self, start: NonNull<u8>, len: usize) {
         // SAFETY: the range is whole pages of this mapping, which nobody uses any more.
-        unsafe { libc::madvise(start.as_ptr().cast(), len, libc::MADV_DONTNEED) };
+        let advise = |advice| unsafe { libc::madvise(start.as_ptr().cast(), len, advice) };
+        // The first advice fails in a process that has locked its memory.
+        if advise(libc::MADV_DONTNEED) != 0 {
+            advise(crate::locked_memory::MADV_DONTNEED_LOCKED);
+        }
     }
 }
 

@@ -59,6 +59,7 @@ mod handshake;
 mod idle;
 mod listener;
 mod lock;
+mod locked_memory;
 mod mailbox;
 mod memory_limit;
 mod offload;
@@ -105,6 +106,7 @@ pub use descriptors::{DescriptorBudget, TooFewDescriptors, peer_capacity, requir
 pub use driver::{DriversInUse, drivers_in_use};
 pub use libc::O_DIRECT;
 pub use lock::{DirLock, LockError, lock_data_dir, lock_for_inspection};
+pub use locked_memory::{MemoryLockError, lock_memory};
 pub use memory_limit::memory_limit;
 pub use offload::lower_priority;
 pub use outside::{OUTSIDE_MESSAGES_MAX, OutsideFull, OutsidePost};

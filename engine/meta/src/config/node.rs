@@ -96,6 +96,7 @@ pub struct NodeConfig {
     pub io_driver: IoDriverChoice,
     pub idle: IdlePolicy,
     pub idle_spin_us: u64,
+    pub lock_memory: bool,
     pub tail_cache_mb: usize,
     pub connections_max: usize,
     pub connections_per_address_max: usize,
