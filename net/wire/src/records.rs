@@ -180,6 +180,15 @@ pub struct RecordBatchBuilder {
     attributes: i16,
 }
 
+/// Where [`RecordBatchBuilder::claim`] has put a record.
+#[derive(Debug)]
+pub struct ClaimedRecord {
+    value_at: usize,
+    value_bytes: usize,
+    bytes_before: usize,
+    max_timestamp_before: Timestamp,
+}
+
 impl RecordBatchBuilder {
     /// An empty batch.
     #[must_use]
@@ -215,6 +224,52 @@ impl RecordBatchBuilder {
         value: Option<&[u8]>,
         headers: &[(&str, Option<&[u8]>)],
     ) {
+        let put_value = |out: &mut Vec<u8>| out.extend_from_slice(value.unwrap_or_default());
+        self.append_with(timestamp, key, value.map(<[u8]>::len), headers, put_value);
+    }
+
+    /// Appends a record whose value is `value_bytes` zeros, for the caller to overwrite.
+    pub fn claim(
+        &mut self,
+        timestamp: Timestamp,
+        key: Option<&[u8]>,
+        value_bytes: usize,
+        headers: &[(&str, Option<&[u8]>)],
+    ) -> ClaimedRecord {
+        let mut claimed = ClaimedRecord {
+            value_at: 0,
+            value_bytes,
+            bytes_before: self.batch.len(),
+            max_timestamp_before: self.max_timestamp,
+        };
+        self.append_with(timestamp, key, Some(value_bytes), headers, |out| {
+            claimed.value_at = out.len();
+            out.resize(out.len() + value_bytes, 0);
+        });
+        claimed
+    }
+
+    /// The value of a record that this builder has claimed.
+    pub fn value_mut(&mut self, claimed: &ClaimedRecord) -> &mut [u8] {
+        &mut self.batch[claimed.value_at..][..claimed.value_bytes]
+    }
+
+    /// Removes a claimed record, which must be the last one.
+    pub fn remove(&mut self, claimed: &ClaimedRecord) {
+        self.batch.truncate(claimed.bytes_before);
+        self.max_timestamp = claimed.max_timestamp_before;
+        self.count -= 1;
+    }
+
+    fn append_with(
+        &mut self,
+        timestamp: Timestamp,
+        key: Option<&[u8]>,
+        value_bytes: Option<usize>,
+        headers: &[(&str, Option<&[u8]>)],
+        put_value: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let value_length = value_bytes.map_or(-1, |bytes| bytes as i64);
         if self.count == 0 {
             (self.base_timestamp, self.max_timestamp) = (timestamp, timestamp);
             self.batch.resize(HEADER_BYTES, 0);
@@ -229,7 +284,8 @@ impl RecordBatchBuilder {
             + varlong_bytes(timestamp_delta)
             + varlong_bytes(offset_delta)
             + nullable_bytes(key)
-            + nullable_bytes(value)
+            + varlong_bytes(value_length)
+            + value_bytes.unwrap_or(0)
             + varlong_bytes(headers.len() as i64)
             + of_headers.sum::<usize>();
         let out = &mut self.batch;
@@ -238,7 +294,8 @@ impl RecordBatchBuilder {
         put_varlong(out, timestamp_delta);
         put_varlong(out, offset_delta);
         put_nullable(out, key);
-        put_nullable(out, value);
+        put_varlong(out, value_length);
+        put_value(out);
         put_varlong(out, headers.len() as i64);
         for (key, value) in headers {
             put_nullable(out, Some(key.as_bytes()));
@@ -347,6 +404,21 @@ mod tests {
             let mut out = Vec::new();
             put_varlong(&mut out, value);
             assert_eq!(out.len(), varlong_bytes(value), "{value}");
+        }
+    }
+
+    #[test]
+    fn a_claimed_record_equals_an_appended_one_and_a_removed_one_leaves_no_trace() {
+        let headers: &[(&str, Option<&[u8]>)] = &[("h", Some(b"v"))];
+        let (mut appended, mut claiming) = (RecordBatchBuilder::new(), RecordBatchBuilder::new());
+        for (time, value) in [(1000, &b"first"[..]), (990, b""), (1001, &[7; 300])] {
+            let abandoned = claiming.claim(5000, Some(b"other"), 70, &[]);
+            claiming.remove(&abandoned);
+
+            appended.append(time, Some(b"key"), Some(value), headers);
+            let claimed = claiming.claim(time, Some(b"key"), value.len(), headers);
+            claiming.value_mut(&claimed).copy_from_slice(value);
+            assert_eq!(claiming.finish(), appended.finish());
         }
     }
 
