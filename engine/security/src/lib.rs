@@ -15,14 +15,20 @@ pub mod kerberos_rules;
 pub mod principal_rules;
 pub mod quota;
 pub mod sasl;
+#[cfg(feature = "crypto")]
 pub mod scram;
+#[cfg(feature = "crypto")]
 pub mod seal;
 mod secret;
 #[cfg(feature = "server")]
 pub mod token;
+#[cfg(feature = "crypto")]
 pub mod users;
 
-pub use secret::{Nonces, Secret};
+pub use sasl::Hash;
+#[cfg(feature = "crypto")]
+pub use secret::Nonces;
+pub use secret::Secret;
 
 /// The principal of a connection without credentials.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";

@@ -2,8 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
 
-use crate::scram::Hash;
 use crate::{NAME_BYTES_MAX, Secret};
 
 /// Kafka's `security.protocol`.
@@ -28,6 +28,24 @@ impl Protocol {
             _ => return None,
         };
         Some(Protocol { has_tls, has_sasl })
+    }
+}
+
+/// The hash function of SCRAM, with Kafka's number of its mechanism.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Hash {
+    Sha256 = 1,
+    Sha512 = 2,
+}
+
+impl Hash {
+    /// Both.
+    pub const ALL: [Hash; 2] = [Hash::Sha256, Hash::Sha512];
+
+    /// The function with this number.
+    #[must_use]
+    pub fn from_code(code: i8) -> Option<Hash> {
+        Hash::ALL.into_iter().find(|it| *it as i8 == code)
     }
 }
 

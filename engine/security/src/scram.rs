@@ -10,6 +10,7 @@ use highwater_base::mutants::mutant;
 use serde::{Deserialize, Serialize};
 
 use crate::Secret;
+pub use crate::sasl::Hash;
 use crate::sasl::{Failure, MALFORMED, OTHER_IDENTITY, split_header, text, unescape};
 
 /// Kafka's limits.
@@ -19,23 +20,7 @@ pub const WRONG_PASSWORD: Failure = "the user or the password is wrong";
 /// The server keeps the first message until the second arrives.
 const FIRST_MESSAGE_BYTES_MAX: usize = 8192;
 
-/// The hash function, with Kafka's number of its mechanism.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Hash {
-    Sha256 = 1,
-    Sha512 = 2,
-}
-
 impl Hash {
-    /// Both.
-    pub const ALL: [Hash; 2] = [Hash::Sha256, Hash::Sha512];
-
-    /// The function with this number.
-    #[must_use]
-    pub fn from_code(code: i8) -> Option<Hash> {
-        Hash::ALL.into_iter().find(|it| *it as i8 == code)
-    }
-
     fn algorithms(self) -> (hmac::Algorithm, pbkdf2::Algorithm) {
         match self {
             Hash::Sha256 => (hmac::HMAC_SHA256, pbkdf2::PBKDF2_HMAC_SHA256),

@@ -2,8 +2,10 @@
 
 use std::fmt;
 
-use aws_lc_rs::{constant_time, hmac};
+#[cfg(feature = "crypto")]
+use aws_lc_rs::hmac;
 use serde::{Deserialize, Serialize};
+use subtle::ConstantTimeEq;
 use zeroize::Zeroize;
 
 /// Bytes that `Debug` omits, that compare in constant time, and that are zeroed when dropped.
@@ -18,6 +20,7 @@ impl Secret {
 
     /// 32 bytes from the operating system. State machines use [`Nonces`] instead.
     #[must_use]
+    #[cfg(feature = "crypto")]
     pub fn random() -> Secret {
         let mut bytes = vec![0; 32];
         aws_lc_rs::rand::fill(&mut bytes).expect("the library aborts instead of failing");
@@ -32,6 +35,7 @@ impl Secret {
 
     /// HMAC-SHA-256 of `label`.
     #[must_use]
+    #[cfg(feature = "crypto")]
     pub fn derive(&self, label: &[u8]) -> Secret {
         Secret::new(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), label).as_ref())
     }
@@ -39,7 +43,7 @@ impl Secret {
 
 impl PartialEq for Secret {
     fn eq(&self, other: &Secret) -> bool {
-        constant_time::verify_slices_are_equal(&self.0, &other.0).is_ok()
+        self.0.ct_eq(&other.0).into()
     }
 }
 
@@ -59,11 +63,13 @@ impl Drop for Secret {
 
 /// A repeatable sequence that nobody can predict without its secret.
 #[derive(Debug)]
+#[cfg(feature = "crypto")]
 pub struct Nonces {
     secret: Secret,
     count: u128,
 }
 
+#[cfg(feature = "crypto")]
 impl Nonces {
     /// Sequences with different `stream` numbers are independent.
     #[must_use]

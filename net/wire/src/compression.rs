@@ -72,6 +72,9 @@ pub enum CompressionError {
     /// Not data of the codec.
     #[error("{codec} data is corrupt: {reason}")]
     Damaged { codec: &'static str, reason: String },
+    /// The program was built without the feature `zstd`.
+    #[error("this program cannot handle zstd; build it with the feature `zstd`")]
+    ZstdMissing,
 }
 
 pub(crate) fn damaged(codec: Codec, reason: impl ToString) -> CompressionError {

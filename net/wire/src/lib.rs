@@ -24,6 +24,7 @@ pub mod fetch_response;
 pub mod header;
 pub mod offered;
 pub mod pack;
+#[cfg(feature = "patterns")]
 pub mod pattern;
 pub mod produce_head;
 pub mod produce_request;

@@ -4,8 +4,11 @@
 //! of independent blocks, or one zstd frame.
 
 use flate2::{Compress, Compression, Crc, FlushCompress, Status};
-use zstd::zstd_safe::zstd_sys::ZSTD_EndDirective;
-use zstd::zstd_safe::{CCtx, CParameter, InBuffer, OutBuffer, ResetDirective, get_error_name};
+#[cfg(feature = "zstd")]
+use zstd::zstd_safe::{
+    CCtx, CParameter, InBuffer, OutBuffer, ResetDirective, get_error_name,
+    zstd_sys::ZSTD_EndDirective,
+};
 
 use crate::compression::{Codec, CompressionError, damaged};
 use crate::unpack::{LZ4_STORED, XERIAL_MAGIC};
@@ -16,8 +19,10 @@ const GZIP_LEVEL: i32 = 6;
 const LZ4_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const LZ4_BLOCK_BYTES: usize = 64 << 10;
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
+#[cfg(feature = "zstd")]
 const ZSTD_LEVEL: i32 = 3;
 /// Limits the memory of high levels, here and in consumers, to that of a 1 MiB window.
+#[cfg(feature = "zstd")]
 const ZSTD_WINDOW_LOG: u32 = 20;
 /// Free space in the output for each call of a streaming library.
 const ROOM_BYTES: usize = 16 << 10;
@@ -30,6 +35,7 @@ pub struct Packer {
     deflate: Option<(Compress, u32)>,
     crc: Crc,
     snappy: Option<Box<snap::raw::Encoder>>,
+    #[cfg(feature = "zstd")]
     zstd: Option<CCtx<'static>>,
 }
 
@@ -41,6 +47,7 @@ impl Default for Packer {
             deflate: None,
             crc: Crc::new(),
             snappy: None,
+            #[cfg(feature = "zstd")]
             zstd: None,
         }
     }
@@ -81,6 +88,9 @@ impl Packer {
                 out.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1]);
             }
             Codec::Lz4 => out.extend_from_slice(&LZ4_HEADER),
+            #[cfg(not(feature = "zstd"))]
+            Codec::Zstd => return Err(CompressionError::ZstdMissing),
+            #[cfg(feature = "zstd")]
             Codec::Zstd => {
                 let failed = |code| damaged(codec, get_error_name(code));
                 let context = self.zstd.take().or_else(CCtx::try_create);
@@ -142,7 +152,10 @@ impl Packer {
     fn pack_block(&mut self, is_last: bool, out: &mut Vec<u8>) -> Result<(), CompressionError> {
         match self.codec {
             Codec::Gzip => self.gzip(is_last, out)?,
+            #[cfg(feature = "zstd")]
             Codec::Zstd => self.zstd(is_last, out)?,
+            #[cfg(not(feature = "zstd"))]
+            Codec::Zstd => return Err(CompressionError::ZstdMissing),
             Codec::Snappy if !self.block.is_empty() => self.snappy(out)?,
             Codec::Lz4 if !self.block.is_empty() => self.lz4(out)?,
             Codec::None | Codec::Snappy | Codec::Lz4 => {}
@@ -172,6 +185,7 @@ impl Packer {
         }
     }
 
+    #[cfg(feature = "zstd")]
     fn zstd(&mut self, is_last: bool, out: &mut Vec<u8>) -> Result<(), CompressionError> {
         let context = self.zstd.as_mut().expect("the batch has begun");
         let directive = match is_last {

@@ -9,6 +9,7 @@ use std::hash::Hasher;
 
 use flate2::{Crc, Decompress, FlushDecompress, Status};
 use twox_hash::XxHash32;
+#[cfg(feature = "zstd")]
 use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective, get_error_name};
 
 use crate::compression::{Codec, CompressionError, damaged};
@@ -64,6 +65,7 @@ pub struct Unpacker {
     out: Vec<u8>,
     inflate: Option<Decompress>,
     crc: Crc,
+    #[cfg(feature = "zstd")]
     zstd: Option<DCtx<'static>>,
     lz4: Lz4Frame,
 }
@@ -80,6 +82,7 @@ impl Default for Unpacker {
             out: Vec::new(),
             inflate: None,
             crc: Crc::new(),
+            #[cfg(feature = "zstd")]
             zstd: None,
             lz4: Lz4Frame::default(),
         }
@@ -112,6 +115,7 @@ impl Unpacker {
         if self.out.len() > KEPT_BYTES_MAX {
             self.out = Vec::new();
         }
+        #[cfg(feature = "zstd")]
         self.zstd
             .take_if(|context| context.sizeof() > KEPT_BYTES_MAX);
     }
@@ -149,7 +153,10 @@ impl Unpacker {
             Codec::Gzip => self.gzip(packed)?,
             Codec::Snappy => self.snappy(packed)?,
             Codec::Lz4 => self.lz4(packed)?,
+            #[cfg(feature = "zstd")]
             Codec::Zstd => self.zstd(packed)?,
+            #[cfg(not(feature = "zstd"))]
+            Codec::Zstd => return Err(CompressionError::ZstdMissing),
         };
         let (bytes, is_stored) = piece;
         self.unpacked += bytes as u64;
@@ -281,6 +288,7 @@ impl Unpacker {
         Ok(())
     }
 
+    #[cfg(feature = "zstd")]
     fn zstd(&mut self, packed: &[u8]) -> Result<(usize, bool), CompressionError> {
         self.make_room(PIECE_BYTES);
         if self.stage == Stage::End && self.at == packed.len() {

@@ -94,8 +94,9 @@ pub const EDGES: &[(&str, &[&str])] = &[
             "highwater-port",
         ],
     ),
+    ("highwater-client", &["highwater-client-core"]),
     (
-        "highwater-client",
+        "highwater-client-core",
         &[
             "highwater-http",
             "highwater-gssapi",

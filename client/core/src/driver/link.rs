@@ -15,7 +15,6 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use highwater_base::LookupMap;
-use highwater_tls::Session;
 use highwater_wire::{ApiKey, EncodeError};
 
 use super::in_flight::Outcome;
@@ -24,7 +23,7 @@ use super::signal::{Signal, unless, wake};
 use crate::calls::{ApiVersions, BrokerVersions, Call};
 use crate::connection::{Connection, RequestHead, Response};
 use crate::error::ClientError;
-use crate::security::Security;
+use crate::security::{Security, Session};
 
 const READ_BYTES: usize = 256 * 1024;
 /// The same until a read has filled that: most connections carry only small answers.

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 
 use highwater_base::ErrorCode;
-use highwater_security::Secret;
-use highwater_security::scram::Hash;
+use highwater_security::{Hash, Secret};
 use highwater_wire::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, CredentialDeletion,
     CredentialUpsertion,
@@ -82,6 +81,7 @@ impl Call for SetCredential {
     }
 }
 
+#[cfg(feature = "scram")]
 impl SetCredential {
     /// Hashes the password with a random salt. Brokers take 4096 to 16384 iterations.
     #[must_use]

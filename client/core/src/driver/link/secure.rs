@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use highwater_base::ErrorCode;
 use highwater_security::Secret;
-use highwater_tls::{ClientTls, Session};
 
 use super::{FIRST_READ_BYTES, Link};
 use crate::ClientError;
@@ -14,7 +13,7 @@ use crate::connection::{Connection, RequestHead};
 use crate::driver::signal::unless;
 use crate::driver::{Reader, Runtime, Writer};
 use crate::error::NO_CREDENTIALS;
-use crate::security::{Login, Sasl};
+use crate::security::{ClientTls, Login, Sasl, Session};
 
 /// A login under way. Kafka allows no other request between its steps, so it has a connection state of its
 /// own, and the link's requests wait in theirs.
@@ -126,8 +125,8 @@ impl Link {
 
     /// Another thread waits for the KDC or the issuer, while this one serves its links.
     async fn begin_login<R: Runtime>(&self, sasl: &Sasl) -> Result<(Login, Secret), ClientError> {
-        if let Sasl::Scram { .. } | Sasl::Plain { .. } | Sasl::OauthBearer(_) = sasl {
-            return Login::begin(sasl, &Secret::random()).map_err(failed);
+        if !sasl.needs_another_server() {
+            return Login::begin_fresh("", sasl).map_err(failed);
         }
         // Producers and consumers retry after this error, and so outlast an outage.
         let unavailable = |why| ClientError::Connect {
@@ -137,7 +136,7 @@ impl Link {
         let (host, sasl) = (host_of(&self.address).to_owned(), sasl.clone());
         let thread = std::thread::Builder::new()
             .name("login".into())
-            .spawn(move || Login::begin_with(&host, &sasl, &Secret::random()))
+            .spawn(move || Login::begin_fresh(&host, &sasl))
             .map_err(|error| unavailable(error.to_string()))?;
         // Not every runtime can be woken from another thread. The KDC and the issuer have timeouts.
         while !thread.is_finished() {

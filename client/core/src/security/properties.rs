@@ -6,12 +6,37 @@ use std::sync::Arc;
 
 use highwater_security::sasl::{Mechanism, Protocol};
 
-use super::keys::{HARMLESS, MECHANISM_KEYS, Settings, TOKEN_URL, UNSUPPORTED, secret};
-use super::tls::{open, tls_of};
+use super::keys::{HARMLESS, MECHANISM_KEYS, Settings, TOKEN_URL, UNSUPPORTED};
+#[cfg(feature = "tls")]
+use super::tls::tls_of;
+#[cfg(feature = "oauth")]
+use super::{ClientCredentials, keys::secret, tls::open};
 use crate::ClientError;
 use crate::file::{self, SETTINGS_BYTES_MAX};
 use crate::properties::{Document, Role, is_listed};
-use crate::security::{ClientCredentials, Kerberos, Sasl, Secret, Security};
+use crate::security::{Sasl, Secret, Security};
+
+#[cfg(not(all(feature = "kerberos", feature = "oauth", feature = "scram")))]
+fn missing<T>(what: &str, feature: &str) -> Result<T, String> {
+    Err(format!(
+        "this program cannot use {what}; build it with the feature `{feature}`"
+    ))
+}
+
+#[cfg(not(feature = "tls"))]
+fn tls_of(_: &Settings) -> Result<super::ClientTls, String> {
+    missing("TLS", "tls")
+}
+
+#[cfg(not(feature = "kerberos"))]
+fn kerberos_of(_: &Settings) -> Result<Sasl, String> {
+    missing("GSSAPI", "kerberos")
+}
+
+#[cfg(not(feature = "oauth"))]
+fn credentials_of(_: &Settings, _url: &str) -> Result<Sasl, String> {
+    missing("an issuer of tokens", "oauth")
+}
 
 /// The value of an option in `sasl.jaas.config`.
 fn jaas_option(config: &str, name: &str) -> Option<String> {
@@ -50,21 +75,23 @@ fn setting(settings: &Settings, key: &str, option: &str) -> Option<String> {
         .or_else(|| jaas_option(settings.get("sasl.jaas.config")?, option))
 }
 
-fn kerberos_of(settings: &Settings) -> Result<Kerberos, String> {
+#[cfg(feature = "kerberos")]
+fn kerberos_of(settings: &Settings) -> Result<Sasl, String> {
     let get = |key, option| {
         setting(settings, &format!("sasl.kerberos.{key}"), option).filter(|it| !it.is_empty())
     };
-    Ok(Kerberos {
+    Ok(Sasl::Gssapi(super::Kerberos {
         service: get("service.name", "serviceName").unwrap_or("kafka".into()),
         principal: get("principal", "principal"),
         keytab: get("keytab", "keyTab")
             .map(|it| file::expand_home(it.as_ref()))
             .transpose()?,
         cache: get("ticket.cache", "ticketCache"),
-    })
+    }))
 }
 
-fn credentials_of(settings: &Settings, url: &str) -> Result<ClientCredentials, String> {
+#[cfg(feature = "oauth")]
+fn credentials_of(settings: &Settings, url: &str) -> Result<Sasl, String> {
     const CLIENT: &str = "sasl.oauthbearer.client";
     let of_java = |name, option| {
         setting(
@@ -97,7 +124,8 @@ fn credentials_of(settings: &Settings, url: &str) -> Result<ClientCredentials, S
         &[password],
     )?
     .or(open(&options.collect(), &[location], &[password])?);
-    ClientCredentials::new(url, &id, secret, &scope, trusted.as_ref())
+    let credentials = ClientCredentials::new(url, &id, secret, &scope, trusted.as_ref())?;
+    Ok(Sasl::ClientCredentials(credentials.into()))
 }
 
 fn sasl_of(settings: &Settings) -> Result<Sasl, String> {
@@ -125,6 +153,9 @@ fn sasl_of(settings: &Settings) -> Result<Sasl, String> {
     };
     let (user, password) = (option("username"), option("password").map(Secret::new));
     Ok(match mechanism {
+        #[cfg(not(feature = "scram"))]
+        Mechanism::Scram(_) => missing("SCRAM", "scram")?,
+        #[cfg(feature = "scram")]
         Mechanism::Scram(hash) => Sasl::Scram {
             hash,
             user: user?,
@@ -134,15 +165,13 @@ fn sasl_of(settings: &Settings) -> Result<Sasl, String> {
             user: user?,
             password: password?,
         },
-        Mechanism::Gssapi => Sasl::Gssapi(kerberos_of(settings)?),
+        Mechanism::Gssapi => kerberos_of(settings)?,
         Mechanism::OauthBearer => {
             let url = settings.get(TOKEN_URL).ok_or(format!(
                 "OAUTHBEARER needs {TOKEN_URL}: a URL, or file:PATH for a file with a token"
             ))?;
             let Some(path) = url.strip_prefix("file:").map(PathBuf::from) else {
-                return Ok(Sasl::ClientCredentials(
-                    credentials_of(settings, url)?.into(),
-                ));
+                return credentials_of(settings, url);
             };
             Sasl::OauthBearer(Arc::new(move || {
                 match file::read_bytes(&path, SETTINGS_BYTES_MAX) {

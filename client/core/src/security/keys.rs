@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::file;
 use crate::properties::is_listed;
-use crate::security::{Secret, Security};
+use crate::security::Security;
+#[cfg(feature = "tls")]
+use crate::{file, security::Secret};
 
 /// The keys whose values must not be arguments of a process.
 pub const SECRET_KEYS: [&str; 4] = [
@@ -58,6 +59,7 @@ pub(crate) const ADDED: &[&str] = &[
 pub(super) const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 pub(super) const TLS_VERSIONS: &str = "ssl.enabled.protocols";
 pub(super) const MECHANISM_KEYS: [&str; 2] = ["sasl.mechanism", "sasl.mechanisms"];
+#[cfg(any(feature = "driver", feature = "tls"))]
 pub(super) const AUTHORITY_KEYS: [&str; 4] = [
     "ssl.ca.location",
     "ssl.ca.pem",
@@ -169,6 +171,7 @@ impl Security {
 }
 
 /// The value of `key`, or the first line of the file that `KEY.file` names.
+#[cfg(feature = "tls")]
 pub(super) fn secret(settings: &Settings, key: &str) -> Result<Option<Secret>, String> {
     let Some(path) = settings.get(&format!("{key}.file")) else {
         return Ok(settings

@@ -1,0 +1,40 @@
+//! A Kafka-protocol client: producer, consumer and admin for users who count microseconds.
+//!
+//! Two layers. The state machines ([`connection`], [`metadata`], [`producer`], [`consumer`],
+//! [`group`], [`calls`]) are handed bytes and the time and hand out requests; they know no socket, clock,
+//! thread or random source, so every sequence of events can be tested exactly. The [`driver`] runs
+//! them on one thread, with monoio or with tokio; `threaded` has handles to it that may be sent.
+//!
+//! The README of `highwater-client` is a guide with examples, and this crate's lists the features.
+
+#![forbid(unsafe_code)]
+
+pub mod address;
+pub mod calls;
+#[cfg(feature = "driver")]
+pub mod config;
+pub mod connection;
+pub mod consumer;
+mod deprecated;
+#[cfg(feature = "driver")]
+pub mod driver;
+pub mod error;
+#[doc(hidden)]
+pub mod file;
+pub mod group;
+pub mod metadata;
+pub mod partitioner;
+pub mod producer;
+mod properties;
+pub mod record;
+pub mod security;
+mod spares;
+#[cfg(feature = "tokio")]
+pub mod threaded;
+
+pub use error::{ClientError, ErrorKind};
+pub use highwater_base::ErrorCode;
+pub use highwater_base::transaction::{Isolation, Outcome, Protocol as TransactionProtocol};
+pub use highwater_wire::compression::Codec;
+pub use metadata::MetadataCache;
+pub use record::{FetchedRecord, RecordToSend};
