@@ -24,6 +24,8 @@ pub mod file;
 pub mod group;
 pub mod metadata;
 pub mod partitioner;
+#[cfg(feature = "polling")]
+pub mod polling;
 pub mod producer;
 mod properties;
 pub mod record;

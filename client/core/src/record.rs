@@ -1,6 +1,14 @@
 //! Records as the caller hands them in and gets them back.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use highwater_base::Timestamp;
+
+/// A time before the Unix epoch counts as the epoch, because negative timestamps have other meanings.
+pub(crate) fn timestamp_of(time: SystemTime) -> Timestamp {
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    Timestamp::try_from(since_epoch.as_millis()).unwrap_or(Timestamp::MAX)
+}
 
 /// A record to be produced, borrowed until it is copied into its batch.
 #[derive(Clone, Copy, Debug, Default)]

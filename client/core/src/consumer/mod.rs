@@ -26,6 +26,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::time::SystemTime;
 
 use highwater_base::{ErrorCode, Now};
 
@@ -50,6 +51,19 @@ pub enum Start {
     At(OffsetSpec),
     /// At this offset.
     Offset(i64),
+}
+
+impl Start {
+    /// At the oldest record.
+    pub const BEGINNING: Start = Start::At(OffsetSpec::Beginning);
+    /// After the newest record.
+    pub const END: Start = Start::At(OffsetSpec::End);
+
+    /// At the first record whose timestamp is not before `time`.
+    #[must_use]
+    pub fn time(time: SystemTime) -> Start {
+        Start::At(OffsetSpec::Timestamp(crate::record::timestamp_of(time)))
+    }
 }
 
 /// How a consumer fetches.
@@ -205,8 +219,23 @@ impl Consumer {
         metadata: &MetadataCache,
         may_use: &mut dyn FnMut(i32) -> bool,
     ) -> Option<ConsumerRequest> {
+        self.follow_new_leaders(now, metadata);
         self.poll_offsets(now, metadata, may_use)
             .or_else(|| self.poll_fetch(now, metadata, may_use))
+    }
+
+    /// Ends the backoff of partitions that have had an election since their last fetch.
+    fn follow_new_leaders(&mut self, now: Now, metadata: &MetadataCache) {
+        for partition in &mut self.partitions {
+            if !now.reached(partition.retry_at_ns)
+                && partition.leader_epoch >= 0
+                && let Ok((_, epoch)) = metadata.leader(&partition.topic, partition.index)
+                && epoch > partition.leader_epoch
+            {
+                partition.leader_epoch = epoch;
+                partition.retry_at_ns = 0;
+            }
+        }
     }
 
     /// Sets which records are returned, before the first request.

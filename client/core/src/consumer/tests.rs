@@ -134,6 +134,22 @@ impl Story {
 }
 
 #[test]
+fn an_election_ends_the_backoff() {
+    let mut story = Story::new(Start::Offset(0));
+    let request = story.fetches(0);
+    story.answers(request, ErrorCode::NotLeaderOrFollower, -1, &[]);
+    story.metadata.update(answer("t", &[(1, 3)]));
+    assert!(story.poll_request().is_none(), "nothing has changed");
+
+    story.metadata.update(answer("t", &[(2, 4)]));
+    let request = story.poll_request();
+    assert!(
+        matches!(request, Some(ConsumerRequest::Fetch { broker: 2, .. })),
+        "{request:?}"
+    );
+}
+
+#[test]
 fn every_codec_is_unpacked_and_records_below_the_start_are_skipped() {
     for codec in Codec::ALL {
         let mut story = Story::new(Start::Offset(12));

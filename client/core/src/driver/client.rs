@@ -1,5 +1,7 @@
 //! The cluster as one thing: links to its brokers, metadata, and calls that find their broker.
 
+mod metadata;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
@@ -13,14 +15,14 @@ use super::link::Link;
 use super::runtime::Runtime;
 use super::signal::Signal;
 use crate::address::{Address, check_schemes};
-use crate::calls::{AfterFailure, AnswerError, Attempts, Call, FetchMetadata, Target};
+use crate::calls::{AfterFailure, AnswerError, Attempts, Call, Target};
 use crate::connection::RequestHead;
-use crate::error::{ClientError, ErrorKind};
+use crate::error::ClientError;
 use crate::metadata::MetadataCache;
 use crate::security::Security;
 
 /// Wait before another attempt after a failure that may pass.
-pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// How a client behaves.
 #[derive(Clone, Debug)]
@@ -127,8 +129,30 @@ impl<R: Runtime> Client<R> {
         settings: ClientSettings,
         security: Security,
     ) -> Result<Self, ClientError> {
+        let client = Client::unconnected(bootstrap, settings, security)?;
+        client.refresh(Some(Vec::new())).await?;
+        Ok(client)
+    }
+
+    /// A client that connects when it is first used.
+    pub(crate) fn unconnected(
+        bootstrap: &str,
+        settings: ClientSettings,
+        security: Security,
+    ) -> Result<Self, ClientError> {
         check_schemes(bootstrap, &security).map_err(ClientError::Usage)?;
-        Client::start(addresses_of(bootstrap)?, settings, security, None).await
+        if i16::try_from(settings.client_id.len()).is_err() {
+            let bytes = settings.client_id.len();
+            return Err(ClientError::Usage(format!(
+                "client.id has {bytes} bytes; allowed are up to 32767"
+            )));
+        }
+        Ok(Client::new(
+            addresses_of(bootstrap)?,
+            settings,
+            security,
+            None,
+        ))
     }
 
     /// On tokio: a client whose connections all come from `dial`, whichever broker they are meant for.
@@ -139,22 +163,19 @@ impl<R: Runtime> Client<R> {
         dial: Dial,
         settings: ClientSettings,
     ) -> Result<Self, ClientError> {
-        Client::start(
-            vec!["this node".to_owned()],
-            settings,
-            Security::default(),
-            Some(dial),
-        )
-        .await
+        let bootstrap = vec!["this node".to_owned()];
+        let client = Client::new(bootstrap, settings, Security::default(), Some(dial));
+        client.refresh(Some(Vec::new())).await?;
+        Ok(client)
     }
 
-    async fn start(
+    fn new(
         bootstrap: Vec<String>,
         settings: ClientSettings,
         security: Security,
         dial: Option<Dial>,
-    ) -> Result<Self, ClientError> {
-        let client = Client {
+    ) -> Self {
+        Client {
             inner: Rc::new(Inner {
                 settings,
                 bootstrap,
@@ -171,9 +192,7 @@ impl<R: Runtime> Client<R> {
                 attempts: Cell::new(0),
             }),
             runtime: PhantomData,
-        };
-        client.refresh(Some(Vec::new())).await?;
-        Ok(client)
+        }
     }
 
     /// What it connects with.
@@ -344,74 +363,6 @@ impl<R: Runtime> Client<R> {
         false
     }
 
-    /// Requests metadata of these topics in the background, unless that is under way.
-    pub(super) fn refresh_in_background(&self, topics: Vec<String>) {
-        let mut refreshing = self.inner.refreshing.borrow_mut();
-        let topics: Vec<String> = topics
-            .into_iter()
-            .filter(|topic| refreshing.insert(topic.clone()))
-            .collect();
-        drop(refreshing);
-        if topics.is_empty() {
-            return;
-        }
-        let client = self.clone();
-        R::spawn(async move {
-            if client.refresh(Some(topics.clone())).await.is_err() {
-                R::sleep(RETRY_BACKOFF).await;
-            }
-            let mut refreshing = client.inner.refreshing.borrow_mut();
-            for topic in &topics {
-                refreshing.remove(topic);
-            }
-            drop(refreshing);
-            client.inner.changed.notify();
-        });
-    }
-
-    /// Renews metadata: of all topics, or of some.
-    ///
-    /// # Errors
-    /// No broker answers.
-    pub async fn refresh(&self, topics: Option<Vec<String>>) -> Result<(), ClientError> {
-        let refreshed = self.fetch_metadata(topics).await;
-        self.note(Source::Metadata, &refreshed);
-        refreshed
-    }
-
-    async fn fetch_metadata(&self, topics: Option<Vec<String>>) -> Result<(), ClientError> {
-        let link = self.any_link().await?;
-        let call = FetchMetadata { topics };
-        let answer = match self.call_on(&link, &call).await {
-            // That broker has just failed, but any other can answer.
-            Err(ClientError::Disconnected { .. }) => {
-                self.call_on(&self.any_link().await?, &call).await?
-            }
-            answer => answer?,
-        };
-        self.learn(answer);
-        Ok(())
-    }
-
-    /// Takes in the response to a [`FetchMetadata`] that the caller has sent itself.
-    pub fn learn(&self, answer: crate::metadata::MetadataAnswer) {
-        let mut metadata = self.inner.metadata.borrow_mut();
-        metadata.update(answer);
-        // A broker that left the cluster is not waited for.
-        let stays = |source: &Source, _: &mut ClientError| match source {
-            Source::Broker(id) => metadata.broker(*id).is_some(),
-            Source::Metadata | Source::ProducerId => true,
-        };
-        self.inner.troubles.borrow_mut().retain(stays);
-        drop(metadata);
-        self.inner.changed.notify();
-    }
-
-    /// Drops the metadata of all topics, which otherwise keeps deleted ones.
-    pub fn forget_topics(&self) {
-        self.inner.metadata.borrow_mut().forget_all();
-    }
-
     /// Remembers how the newest attempt of this kind ended.
     pub(super) fn note<T>(&self, source: Source, outcome: &Result<T, ClientError>) {
         let mut troubles = self.inner.troubles.borrow_mut();
@@ -425,39 +376,6 @@ impl<R: Runtime> Client<R> {
     #[must_use]
     pub fn trouble(&self) -> Option<ClientError> {
         self.inner.troubles.borrow().values().next().cloned()
-    }
-
-    /// Makes sure that a topic's metadata is known; returns its number of partitions. A topic that
-    /// was just created may take a moment to get its leaders.
-    ///
-    /// # Errors
-    /// The topic does not exist, or no broker answers.
-    pub async fn topic_partitions(&self, topic: &str) -> Result<i32, ClientError> {
-        let deadline_ns = self.now().plus_ms(self.inner.settings.call_timeout_ms);
-        loop {
-            let known = self.with_metadata(|metadata| metadata.partition_count(topic));
-            match known {
-                Ok(count) => return Ok(count),
-                Err(error) if self.now().reached(deadline_ns) => return Err(error),
-                Err(_) => {}
-            }
-            match self.refresh(Some(vec![topic.to_string()])).await {
-                // A node that is cut off hangs up, one that hangs does not answer: another one is asked.
-                Err(ClientError::Disconnected { .. } | ClientError::Timeout { .. })
-                    if !self.now().reached(deadline_ns) =>
-                {
-                    R::sleep(RETRY_BACKOFF).await;
-                    continue;
-                }
-                refreshed => refreshed?,
-            }
-            match self.with_metadata(|metadata| metadata.partition_count(topic)) {
-                Err(error) if error.kind() == ErrorKind::Retriable => {
-                    R::sleep(RETRY_BACKOFF).await;
-                }
-                settled => return settled,
-            }
-        }
     }
 
     /// Runs a call once on a link.
@@ -551,19 +469,6 @@ impl<R: Runtime> Client<R> {
             if !attempts.may_have_worked() {
                 refreshed?;
             }
-        }
-    }
-
-    /// Waits until a topic that was made is in the metadata. That it is not is no failure to make it.
-    async fn until_known(&self, topic: Option<&str>, deadline_ns: u64) {
-        let Some(topic) = topic else { return };
-        while !self.now().reached(deadline_ns) {
-            // A link that fails is opened anew in the next round.
-            let _ = self.refresh(Some(vec![topic.to_string()])).await;
-            if self.with_metadata(|metadata| metadata.partition_count(topic).is_ok()) {
-                return;
-            }
-            R::sleep(RETRY_BACKOFF).await;
         }
     }
 }

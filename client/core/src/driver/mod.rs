@@ -32,7 +32,7 @@ mod transactional;
 
 pub use client::{ClientSettings, addresses_of};
 pub use clock::Clock;
-#[cfg(feature = "tokio")]
+#[cfg(any(feature = "polling", feature = "tokio"))]
 pub(crate) use delivery::outcome_of;
 pub use delivery::{Delivered, DeliveryFuture};
 pub use group::{GroupConsumerSettings, GroupOptions, GroupProtocol, Rebalance};
@@ -42,9 +42,13 @@ pub use on_monoio::{
     Client, ConsumerHandle, GroupConsumer, ProducerHandle, ShareConsumer, TransactionalProducer,
     block_on,
 };
+#[cfg(feature = "polling")]
+pub use producer::claim::Claim;
 pub use runtime::{Reader, Runtime, Transfer, Writer};
 pub use share::{ShareSettings, SharedRecord};
 pub use transactional::TransactionSettings;
+#[cfg(feature = "polling")]
+pub(crate) use {client::RETRY_BACKOFF, signal::unless};
 
 /// The driver's types for code that works on both runtimes.
 pub mod any_runtime {

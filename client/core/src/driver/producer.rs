@@ -1,5 +1,8 @@
 //! The producer on its sockets.
 
+#[cfg(feature = "polling")]
+pub(super) mod claim;
+
 use std::cell::RefCell;
 use std::ops::Range;
 use std::pin::pin;
@@ -221,6 +224,16 @@ impl<R: Runtime> ProducerHandle<R> {
         offset: i64,
     ) -> Result<(), ClientError> {
         self.shared.client.topic_partitions(topic).await?;
+        self.try_expect_offset(topic, partition, offset)
+    }
+
+    /// The same for a topic that is known.
+    pub(crate) fn try_expect_offset(
+        &self,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+    ) -> Result<(), ClientError> {
         self.shared.client.with_metadata(|metadata| {
             self.with_core(|it| it.expect_offset(metadata, (topic, partition), offset))
         })

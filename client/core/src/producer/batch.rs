@@ -8,6 +8,8 @@ use highwater_base::record_batch::{
 };
 use highwater_base::{BatchHeader, Timestamp};
 use highwater_wire::compression::Codec;
+#[cfg(feature = "polling")]
+use highwater_wire::records::ClaimedRecord;
 use highwater_wire::records::RecordBatchBuilder;
 
 use crate::calls::ProducerIdentity;
@@ -77,11 +79,15 @@ impl OpenBatch {
     }
 
     pub fn append(&mut self, now_ns: u64, time: Timestamp, record: &RecordToSend<'_>, token: u64) {
+        self.add_token(now_ns, token);
+        self.builder
+            .append(time, record.key, record.value, record.headers);
+    }
+
+    fn add_token(&mut self, now_ns: u64, token: u64) {
         if self.tokens.is_empty() {
             self.created_ns = now_ns;
         }
-        self.builder
-            .append(time, record.key, record.value, record.headers);
         self.tokens.push(token);
     }
 
@@ -104,6 +110,31 @@ impl OpenBatch {
                 Err((error, self.tokens, budget_bytes))
             }
         }
+    }
+}
+
+#[cfg(feature = "polling")]
+impl OpenBatch {
+    pub fn claim(
+        &mut self,
+        now_ns: u64,
+        time: Timestamp,
+        record: &RecordToSend<'_>,
+        value_bytes: usize,
+        token: u64,
+    ) -> ClaimedRecord {
+        self.add_token(now_ns, token);
+        self.builder
+            .claim(time, record.key, value_bytes, record.headers)
+    }
+
+    pub fn value_mut(&mut self, claimed: &ClaimedRecord) -> &mut [u8] {
+        self.builder.value_mut(claimed)
+    }
+
+    pub fn remove(&mut self, claimed: &ClaimedRecord) {
+        self.builder.remove(claimed);
+        self.tokens.pop();
     }
 }
 

@@ -39,10 +39,25 @@ impl Producer {
         record: &RecordToSend<'_>,
         token: u64,
     ) -> Result<i32, ClientError> {
+        let key = self.place_for(now, metadata, (topic, record), record.bytes_max())?;
+        let time = record.timestamp.unwrap_or(now.wall_ms);
+        self.add_to_open(key, |open| {
+            open.append(now.monotonic_ns, time, record, token)
+        });
+        Ok(key.1 as i32)
+    }
+
+    /// Chooses the queue for a record of at most `bytes`, and closes its open batch if that is too full.
+    pub(super) fn place_for(
+        &mut self,
+        now: Now,
+        metadata: &MetadataCache,
+        (topic, record): (&str, &RecordToSend<'_>),
+        bytes: usize,
+    ) -> Result<Key, ClientError> {
         let partitions = metadata.partition_count(topic)?;
-        let bytes = record.bytes_max();
         let max = self.settings.batch_bytes_max;
-        self.require_room(OpenBatch::default().bytes() + bytes)?;
+        self.require_room(OpenBatch::default().bytes().saturating_add(bytes))?;
         let at = self.topic_at(topic);
         let partition = match record.partition {
             Some(partition) => existing(topic, partition, partitions)?,
@@ -64,20 +79,28 @@ impl Producer {
         {
             self.close(key);
         }
-        let open = self.topics[at].queues[key.1].open.get_or_insert_with(|| {
-            OpenBatch::reusing(self.spare_bytes.take(), self.spare_tokens.take())
-        });
+        Ok(key)
+    }
+
+    /// Lets `add` put one record into a queue's open batch. Also returns what that takes of the buffer.
+    pub(super) fn add_to_open<T>(
+        &mut self,
+        key: Key,
+        add: impl FnOnce(&mut OpenBatch) -> T,
+    ) -> (T, usize) {
+        let open = self.topics[key.0].queues[key.1]
+            .open
+            .get_or_insert_with(|| {
+                OpenBatch::reusing(self.spare_bytes.take(), self.spare_tokens.take())
+            });
         let before = if open.is_empty() { 0 } else { open.bytes() };
-        open.append(
-            now.monotonic_ns,
-            record.timestamp.unwrap_or(now.wall_ms),
-            record,
-            token,
-        );
-        self.queued_bytes += open.bytes() - before;
+        let added = add(open);
+
+        let budget_bytes = open.bytes() - before;
+        self.queued_bytes += budget_bytes;
         self.queued_records += 1;
         self.ready.insert(key);
-        Ok(partition)
+        (added, budget_bytes)
     }
 
     pub(super) fn topic_at(&mut self, name: &str) -> usize {

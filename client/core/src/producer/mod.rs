@@ -18,6 +18,8 @@
 //! `take_metadata_wanted`; `poll_delivery`; `handle_timeouts` at `next_deadline_ns`.
 
 mod batch;
+#[cfg(feature = "polling")]
+mod claim;
 mod condition;
 mod intake;
 mod keyless;
@@ -28,6 +30,8 @@ mod settings;
 mod tests;
 mod transaction;
 
+#[cfg(feature = "polling")]
+pub(crate) use claim::Claimed;
 pub use highwater_wire::Acks;
 pub use settings::{Delivery, ProduceRequestPlan, ProducerSettings, Receipt, StageTimes};
 
@@ -236,6 +240,7 @@ impl Producer {
         candidates.extend(self.ready.iter().copied());
         for key in candidates.drain(..) {
             self.drop_fenced(key);
+            self.follow_new_leader(now, metadata, key);
             let lingers_until_ns = self.lingers_until_ns(key);
             if lingers_until_ns.is_some_and(|at| !now.reached(at)) {
                 continue;
@@ -308,6 +313,18 @@ impl Producer {
         let created_ns = queue.open.as_ref()?.created_ns();
         let lingers = queue.waiting().is_none() && self.flushed_ns < Some(created_ns);
         lingers.then(|| created_ns.saturating_add(linger_ns))
+    }
+
+    /// Ends a backoff if the metadata names another leader than the one that has failed.
+    fn follow_new_leader(&mut self, now: Now, metadata: &MetadataCache, key: Key) {
+        let topic = &mut self.topics[key.0];
+        let queue = &mut topic.queues[key.1];
+        if !now.reached(queue.retry_at_ns)
+            && let Ok((leader, _)) = metadata.leader(&topic.name, key.1 as i32)
+            && leader != queue.leader
+        {
+            queue.end_backoff();
+        }
     }
 
     /// The leader to send to; none while it is unknown or another one still owes answers.

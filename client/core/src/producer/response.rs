@@ -114,11 +114,7 @@ impl Producer {
     /// (KIP-951) without a backoff.
     pub fn follow_hints(&mut self, metadata: &mut MetadataCache) {
         while let Some((key, (leader, epoch))) = self.hints.pop_first() {
-            if metadata.follow_hint((&self.topics[key.0].name, key.1 as i32), leader, epoch)
-                && self.queue(key).leader != leader
-            {
-                self.queue(key).end_backoff();
-            }
+            metadata.follow_hint((&self.topics[key.0].name, key.1 as i32), leader, epoch);
         }
     }
 

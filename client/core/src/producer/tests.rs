@@ -1,6 +1,10 @@
 //! Stories of a producer and a scripted broker: order, retries, duplicates, identities.
 
+#[cfg(feature = "polling")]
+mod claim;
 mod condition;
+mod failover;
+
 use highwater_base::{BatchHeader, ErrorCode, Now};
 use highwater_wire::Array;
 use highwater_wire::produce::{
@@ -547,44 +551,6 @@ fn a_whole_batch_takes_its_place_in_the_order_and_the_next_sequence() {
         .map(|it| (it.producer_id, it.sequence, it.records))
         .collect();
     assert_eq!(sent, [(7, 1, 1), (7, 2, 3)]);
-}
-
-#[test]
-fn only_a_newer_leader_hint_ends_the_backoff() {
-    for (hint, next) in [
-        ((2, 6), Some(2)),
-        ((2, 5), None),
-        ((1, 6), None),
-        ((99, 6), None),
-    ] {
-        let mut story = Story::new(ProducerSettings::default(), &[(1, 5), (2, 0)]);
-        let plan = story.leaves_alone(0);
-        let mut partitions = [PartitionProduceResponse {
-            error_code: ErrorCode::NotLeaderOrFollower.code(),
-            ..Default::default()
-        }];
-        let leader = &mut partitions[0].current_leader;
-        (leader.leader_id, leader.leader_epoch) = hint;
-        let topics = [TopicProduceResponse {
-            name: "t",
-            partition_responses: Array::from(&partitions),
-            ..Default::default()
-        }];
-        let (response, mut body) = (
-            ProduceResponse {
-                responses: Array::from(&topics),
-                ..Default::default()
-            },
-            Vec::new(),
-        );
-        response.encode(10, &mut body).unwrap();
-        story
-            .producer
-            .handle_response(story.now, plan.request, 10, &body)
-            .unwrap();
-        story.producer.follow_hints(&mut story.metadata);
-        assert_eq!(story.poll().map(|it| it.0.broker), next, "{hint:?}");
-    }
 }
 
 #[test]
