@@ -1,15 +1,19 @@
 //! A Kafka-protocol client: producer, consumer and admin for users who count microseconds.
 //!
-//! Two layers. The state machines ([`connection`], [`metadata`], [`producer`], [`consumer`],
+//! Most programs use `async_api`, with the feature `tokio`. A thread that must never sleep uses `polling`.
+//!
+//! Both rest on two layers. The state machines ([`connection`], [`metadata`], [`producer`], [`consumer`],
 //! [`group`], [`calls`]) are handed bytes and the time and hand out requests; they know no socket, clock,
-//! thread or random source, so every sequence of events can be tested exactly. The [`driver`] runs
-//! them on one thread, with monoio or with tokio; `threaded` has handles to it that may be sent.
+//! thread or random source, so every sequence of events can be tested exactly. The `driver` runs them on
+//! one thread, with monoio or with tokio.
 //!
 //! The README of `highwater-client` is a guide with examples, and this crate's lists the features.
 
 #![forbid(unsafe_code)]
 
 pub mod address;
+#[cfg(feature = "tokio")]
+pub mod async_api;
 pub mod calls;
 #[cfg(feature = "driver")]
 pub mod config;

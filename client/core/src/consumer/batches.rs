@@ -122,6 +122,12 @@ impl FetchedBatch {
     pub fn records(&self) -> impl Iterator<Item = Record<'_>> {
         self.unpacked.records()
     }
+
+    /// The number of its records, and an upper bound of their uncompressed bytes.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn records_and_bytes(&self) -> (usize, usize) {
+        (self.unpacked.count, self.unpacked.body().len())
+    }
 }
 
 impl From<FetchedBatch> for Fetched {

@@ -191,12 +191,14 @@ impl Consumer {
     /// The next offset the caller will see, where it is known.
     #[must_use]
     pub fn position(&self, topic: &str, partition: i32) -> Option<i64> {
+        self.partitions[self.assigned(topic, partition)?].position()
+    }
+
+    /// The place of an assigned partition.
+    pub(crate) fn assigned(&self, topic: &str, partition: i32) -> Option<usize> {
         let known =
-            |one: &&Partition| *one.topic == *topic && one.index == partition && !one.is_released();
-        self.partitions
-            .iter()
-            .find(known)
-            .and_then(Partition::position)
+            |one: &Partition| *one.topic == *topic && one.index == partition && !one.is_released();
+        self.partitions.iter().position(known)
     }
 
     /// Whether every partition was read up to its high-water mark as last received.

@@ -195,6 +195,26 @@ impl<R: Runtime> Client<R> {
         }
     }
 
+    /// A client with the same settings and connections of its own. A broker responds in order, so a
+    /// waiting fetch delays every other request on its connection.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn sibling(&self) -> Self {
+        let Inner {
+            bootstrap,
+            settings,
+            security,
+            ..
+        } = &*self.inner;
+        let sibling = Client::new(bootstrap.clone(), settings.clone(), security.clone(), None);
+        // It keeps the brokers, since the bootstrap addresses may be gone by now.
+        sibling
+            .inner
+            .metadata
+            .replace(self.with_metadata(MetadataCache::clone));
+        sibling.forget_topics();
+        sibling
+    }
+
     /// What it connects with.
     #[must_use]
     pub fn security(&self) -> &Security {

@@ -128,6 +128,15 @@ impl<R: Runtime> ConsumerHandle<R> {
         self.shared.core.borrow_mut().unassign(topic, partition);
     }
 
+    #[cfg(feature = "tokio")]
+    pub(crate) fn is_assigned(&self, topic: &str, partition: i32) -> bool {
+        self.shared
+            .core
+            .borrow()
+            .assigned(topic, partition)
+            .is_some()
+    }
+
     /// The next offset the caller will see, where it is known.
     #[must_use]
     pub fn position(&self, topic: &str, partition: i32) -> Option<i64> {

@@ -8,6 +8,8 @@
 //! coordinator has a connection of its own, because a join is answered only when the rebalance is over.
 
 mod options;
+#[cfg(feature = "tokio")]
+mod read_ahead;
 mod requests;
 
 pub use options::{GroupOptions, GroupProtocol, Rebalance};
@@ -57,7 +59,11 @@ pub struct GroupConsumer<R: Runtime> {
     /// Partitions whose records were returned, or that the caller moved in.
     read: RefCell<BTreeSet<TopicPartition>>,
     commit_at_ns: Cell<u64>,
+    first_unfinished: FirstUnfinished,
 }
+
+/// For a caller that reads ahead: the first offset of a partition that it has got, but not processed.
+type FirstUnfinished = Box<dyn Fn(&TopicPartition) -> Option<i64>>;
 
 struct Shared<R: Runtime> {
     client: Client<R>,
@@ -121,6 +127,7 @@ impl<R: Runtime> GroupConsumer<R> {
             settings,
             read: RefCell::default(),
             commit_at_ns: Cell::new(0),
+            first_unfinished: Box::new(|_| None),
         }
     }
 
@@ -163,24 +170,11 @@ impl<R: Runtime> GroupConsumer<R> {
         loop {
             self.check_in()?;
             let (group_seen, seen) = (self.shared.work.seen(), self.fetcher.arrived().seen());
-            let change = self.shared.membership.borrow().change().cloned();
-            if let Some(change) = change {
-                if !change.lost.is_empty() {
-                    on_rebalance(Rebalance::Lost(change.lost.clone())).await;
-                }
-                if !change.revoked.is_empty() {
-                    on_rebalance(Rebalance::Revoked(change.revoked.clone())).await;
-                }
-                self.carry_out(&change).await?;
-                if !change.added.is_empty() {
-                    on_rebalance(Rebalance::Assigned(change.added)).await;
-                }
+            if self.follow_change(&mut on_rebalance).await? {
                 continue;
             }
             self.commit_when_due();
-            if let Some(fetched) = self.fetcher.poll_batch()? {
-                let at = TopicPartition::new(&fetched.topic, fetched.partition);
-                self.read.borrow_mut().insert(at);
+            if let Some(fetched) = self.take_fetched()? {
                 return Ok(Some(fetched));
             }
             let group = self.shared.work.changed_since(group_seen);
@@ -192,6 +186,42 @@ impl<R: Runtime> GroupConsumer<R> {
                 return Ok(None);
             }
         }
+    }
+
+    /// Carries out a change of the assignment. Returns whether there was one.
+    async fn follow_change(
+        &self,
+        on_rebalance: &mut impl AsyncFnMut(Rebalance),
+    ) -> Result<bool, ClientError> {
+        let Some(change) = self.shared.membership.borrow().change().cloned() else {
+            return Ok(false);
+        };
+        if !change.lost.is_empty() {
+            on_rebalance(Rebalance::Lost(change.lost.clone())).await;
+        }
+        if !change.revoked.is_empty() {
+            on_rebalance(Rebalance::Revoked(change.revoked.clone())).await;
+        }
+        self.carry_out(&change).await?;
+        if !change.added.is_empty() {
+            on_rebalance(Rebalance::Assigned(change.added)).await;
+        }
+        Ok(true)
+    }
+
+    /// A batch that has arrived, without attending to the group.
+    pub(crate) fn take_fetched(&self) -> Result<Option<FetchedBatch>, ClientError> {
+        let fetched = self.fetcher.poll_batch()?;
+        if let Some(batch) = &fetched {
+            self.read
+                .borrow_mut()
+                .insert(TopicPartition::new(&batch.topic, batch.partition));
+        }
+        Ok(fetched)
+    }
+
+    pub(crate) fn owns(&self, at: &TopicPartition) -> bool {
+        self.shared.membership.borrow().owned().contains(at)
     }
 
     fn check_in(&self) -> Result<(), ClientError> {
@@ -262,7 +292,8 @@ impl<R: Runtime> GroupConsumer<R> {
     pub fn positions(&self) -> BTreeMap<TopicPartition, i64> {
         let membership = self.shared.membership.borrow();
         let known = membership.owned().iter().filter_map(|at| {
-            let position = self.fetcher.position(&at.topic, at.partition)?;
+            let fetched = || self.fetcher.position(&at.topic, at.partition);
+            let position = (self.first_unfinished)(at).or_else(fetched)?;
             Some((at.clone(), position))
         });
         known.collect()
@@ -270,7 +301,7 @@ impl<R: Runtime> GroupConsumer<R> {
 
     /// Goes on at another offset, in a partition that it works on.
     pub fn seek(&self, at: &TopicPartition, offset: i64) {
-        if self.shared.membership.borrow().owned().contains(at) {
+        if self.owns(at) {
             self.read.borrow_mut().insert(at.clone());
             self.fetcher
                 .assign(&at.topic, at.partition, Start::Offset(offset));
@@ -321,7 +352,19 @@ impl<R: Runtime> GroupConsumer<R> {
     /// The offsets cannot be looked up; nothing has moved then.
     pub async fn rewind(&self) -> Result<(), ClientError> {
         let owned = self.shared.membership.borrow().owned().clone();
-        self.start_at_committed(&owned).await
+        self.start_at_committed(&owned).await?;
+
+        // A concurrent poll may have given partitions up during the look-up.
+        let membership = self.shared.membership.borrow();
+        let leaves = |at| {
+            membership
+                .change()
+                .is_some_and(|it| it.revoked.contains(at) || it.lost.contains(at))
+        };
+        for gone in owned.iter().filter(|at| !self.owns(at) || leaves(at)) {
+            self.fetcher.unassign(&gone.topic, gone.partition);
+        }
+        Ok(())
     }
 
     /// Returns no records of a partition until [`Self::resume`], or until it is assigned anew.

@@ -7,7 +7,7 @@
 //!
 //! With monoio, use it inside a runtime that has its timer enabled; with tokio, inside a `LocalSet`
 //! of a current-thread runtime. Either way `block_on` makes what is needed. Programs on tokio's
-//! multi-threaded runtime use `threaded`, whose handles may be sent and shared.
+//! multi-threaded runtime use `async_api`, whose handles may be sent and shared.
 
 mod client;
 mod clock;
@@ -49,6 +49,8 @@ pub use share::{ShareSettings, SharedRecord};
 pub use transactional::TransactionSettings;
 #[cfg(feature = "polling")]
 pub(crate) use {client::RETRY_BACKOFF, signal::unless};
+#[cfg(feature = "tokio")]
+pub(crate) use {share::RecordLock, transactional::in_doubt};
 
 /// The driver's types for code that works on both runtimes.
 pub mod any_runtime {

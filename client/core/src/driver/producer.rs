@@ -28,6 +28,8 @@ use crate::record::RecordToSend;
 const ANSWER_GRACE_MS: u64 = 5_000;
 /// How long the sender sleeps when nothing wakes it earlier.
 const IDLE_MS: u64 = 1_000;
+/// How often metadata is renewed without a failure, to find added partitions. Stock clients do the same.
+const METADATA_AGE_MS: u64 = 300_000;
 
 /// A running producer. Clones share it; it ends with the last one.
 #[derive(Clone)]
@@ -275,7 +277,14 @@ impl<R: Runtime> ProducerHandle<R> {
 
 /// What the client learns may let something be sent.
 async fn forward_changes<R: Runtime>(shared: Rc<Shared<R>>) {
+    let mut renew_at_ns = shared.client.now().plus_ms(METADATA_AGE_MS);
     while !shared.ended.get() {
+        let now = shared.client.now();
+        if now.reached(renew_at_ns) {
+            renew_at_ns = now.plus_ms(METADATA_AGE_MS);
+            shared.core.borrow_mut().want_all_metadata();
+        }
+
         let seen = shared.client.inner.changed.seen();
         let changed = shared.client.inner.changed.changed_since(seen);
         let _ = R::timeout(Duration::from_millis(IDLE_MS), changed).await;

@@ -55,6 +55,24 @@ pub struct SharedRecord {
     session: u64,
 }
 
+/// What an acknowledgement needs of a [`SharedRecord`]. It can cross threads.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RecordLock {
+    session: u64,
+    partition: (TopicId, i32),
+    offset: i64,
+}
+
+impl SharedRecord {
+    pub(crate) fn lock(&self) -> RecordLock {
+        RecordLock {
+            session: self.session,
+            partition: (self.topic_id, self.partition),
+            offset: self.record.offset,
+        }
+    }
+}
+
 #[derive(Default)]
 struct State {
     assigned: BTreeMap<TopicId, Vec<i32>>,
@@ -191,15 +209,40 @@ impl<R: Runtime> ShareConsumer<R> {
 
     /// Notes an acknowledgement, which the next poll or commit sends.
     pub fn acknowledge(&self, it: &SharedRecord, kind: Acknowledge) {
+        self.acknowledge_lock(&it.lock(), kind);
+    }
+
+    pub(crate) fn acknowledge_lock(&self, lock: &RecordLock, kind: Acknowledge) {
         let state = &mut *self.0.state.borrow_mut();
-        match state.sessions.get_mut(&it.session) {
-            Some(session) => {
-                session.acknowledge((it.topic_id, it.partition), it.record.offset, kind)
-            }
+        match state.sessions.get_mut(&lock.session) {
+            Some(session) => session.acknowledge(lock.partition, lock.offset, kind),
             None => {
+                let topic = self
+                    .0
+                    .name_of(lock.partition.0)
+                    .unwrap_or("a deleted topic");
                 state.unacknowledged =
-                    ClientError::from_code(&it.topic, ErrorCode::InvalidRecordState.code(), None)
+                    ClientError::from_code(topic, ErrorCode::InvalidRecordState.code(), None);
             }
+        }
+    }
+
+    /// Whether an acknowledgement has no response yet.
+    pub(crate) fn is_acknowledging(&self) -> bool {
+        self.0
+            .state
+            .borrow()
+            .sessions
+            .values()
+            .any(Session::is_acknowledging)
+    }
+
+    /// Waits until every acknowledgement has a response. It may be cancelled.
+    pub(crate) async fn send_acknowledgements(&self) {
+        while self.is_acknowledging() {
+            let seen = self.0.changed.seen();
+            self.0.send(false);
+            self.0.changed.changed_since(seen).await;
         }
     }
 
@@ -208,19 +251,8 @@ impl<R: Runtime> ShareConsumer<R> {
     /// # Errors
     /// One since the last commit has failed, so its record may be delivered again. The consumer goes on.
     pub async fn commit(&self) -> Result<(), ClientError> {
-        let worker = &self.0;
-        while worker
-            .state
-            .borrow()
-            .sessions
-            .values()
-            .any(Session::is_acknowledging)
-        {
-            let seen = worker.changed.seen();
-            worker.send(false);
-            worker.changed.changed_since(seen).await;
-        }
-        worker
+        self.send_acknowledgements().await;
+        self.0
             .state
             .borrow_mut()
             .unacknowledged

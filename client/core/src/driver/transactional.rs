@@ -248,6 +248,16 @@ impl<R: Runtime> TransactionalProducer<R> {
         Ok(())
     }
 
+    /// Makes the transaction fail, because something that belongs to it could not be added.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn spoil(&self, error: &ClientError) {
+        if self.state.get() == State::Empty {
+            // Only the abort of an open transaction clears its failure.
+            self.state.set(State::Open);
+        }
+        self.fail(error);
+    }
+
     fn begin(&mut self, producer: ProducerIdentity) {
         self.writer.producer = producer;
         self.state.set(State::Empty);
@@ -306,6 +316,6 @@ fn is_final(error: &ClientError) -> bool {
     error.code().is_some() && error.kind() != ErrorKind::Retriable
 }
 
-fn in_doubt() -> ClientError {
+pub(crate) fn in_doubt() -> ClientError {
     ClientError::Usage("the transaction may be committed; repeat the commit first".to_owned())
 }

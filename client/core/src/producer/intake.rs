@@ -103,6 +103,11 @@ impl Producer {
         (added, budget_bytes)
     }
 
+    /// Adds every topic to [`Producer::take_metadata_wanted`].
+    pub fn want_all_metadata(&mut self) {
+        self.metadata_wanted.extend(self.by_name.keys().cloned());
+    }
+
     pub(super) fn topic_at(&mut self, name: &str) -> usize {
         if let Some(at) = self.by_name.get(name) {
             return *at;

@@ -134,7 +134,7 @@ impl Client {
         answer.await.map_err(|_| ClientError::Ended)
     }
 
-    async fn begin<F>(&self, work: F) -> Result<(), ClientError>
+    pub(crate) async fn begin<F>(&self, work: F) -> Result<(), ClientError>
     where
         F: AsyncFnOnce(on_tokio::Client) + Send + 'static,
     {

@@ -6,6 +6,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use highwater_base::Timestamp;
 use tokio::sync::{mpsc, oneshot};
@@ -29,6 +30,26 @@ pub struct OwnedRecord {
     pub timestamp: Option<Timestamp>,
     /// An explicit partition.
     pub partition: Option<i32>,
+}
+
+type BorrowedHeader<'a> = (&'a str, Option<&'a [u8]>);
+
+impl OwnedRecord {
+    pub(crate) fn borrowed_headers(&self) -> Vec<BorrowedHeader<'_>> {
+        let headers = self.headers.iter();
+        Vec::from_iter(headers.map(|(name, value)| (name.as_str(), value.as_deref())))
+    }
+
+    /// `headers` are those of [`OwnedRecord::borrowed_headers`].
+    pub(crate) fn borrowed<'a>(&'a self, headers: &'a [BorrowedHeader<'a>]) -> RecordToSend<'a> {
+        RecordToSend {
+            key: self.key.as_deref(),
+            value: self.value.as_deref(),
+            headers,
+            timestamp: self.timestamp,
+            partition: self.partition,
+        }
+    }
 }
 
 enum Command {
@@ -62,9 +83,19 @@ impl Producer {
         client: &Client,
         settings: ProducerSettings,
     ) -> Result<Producer, ClientError> {
+        Producer::start_on(client, |shared| shared, settings, None).await
+    }
+
+    /// The same on the connections that `choose` returns, and with a linger that replaces `linger_ms`.
+    pub(crate) async fn start_on(
+        client: &Client,
+        choose: fn(on_tokio::Client) -> on_tokio::Client,
+        settings: ProducerSettings,
+        linger: Option<Duration>,
+    ) -> Result<Producer, ClientError> {
         let (commands, waiting) = mpsc::channel(RECORDS_WAITING_MAX);
         client
-            .begin(async move |client| pump(client, settings, waiting).await)
+            .begin(async move |client| pump(choose(client), settings, linger, waiting).await)
             .await?;
         Ok(Producer { commands })
     }
@@ -150,11 +181,12 @@ type Fates = Rc<RefCell<BTreeMap<u64, oneshot::Sender<Delivered>>>>;
 async fn pump(
     client: on_tokio::Client,
     settings: ProducerSettings,
+    linger: Option<Duration>,
     mut waiting: mpsc::Receiver<Command>,
 ) {
     let fates = Fates::default();
     let awaited = Rc::clone(&fates);
-    let producer = on_tokio::ProducerHandle::start(&client, settings, move |delivery| {
+    let mut producer = on_tokio::ProducerHandle::start(&client, settings, move |delivery| {
         let mut fates = awaited.borrow_mut();
         for (index, token) in delivery.tokens.iter().enumerate() {
             if let Some(fate) = fates.remove(token) {
@@ -163,13 +195,19 @@ async fn pump(
             }
         }
     });
+    if let Some(linger) = linger {
+        producer = producer.with_linger(linger);
+    }
     while let Some(command) = waiting.recv().await {
         match command {
             Command::Send {
                 topic,
                 record,
                 fate,
-            } => match send(&producer, &topic, &record).await {
+            } => match producer
+                .send(&topic, &record.borrowed(&record.borrowed_headers()))
+                .await
+            {
                 Ok(token) => {
                     fates.borrow_mut().insert(token, fate);
                 }
@@ -192,24 +230,4 @@ async fn pump(
         }
     }
     producer.flush().await;
-}
-
-async fn send(
-    producer: &on_tokio::ProducerHandle,
-    topic: &str,
-    record: &OwnedRecord,
-) -> Result<u64, ClientError> {
-    let headers: Vec<(&str, Option<&[u8]>)> = record
-        .headers
-        .iter()
-        .map(|(name, value)| (name.as_str(), value.as_deref()))
-        .collect();
-    let record = RecordToSend {
-        key: record.key.as_deref(),
-        value: record.value.as_deref(),
-        headers: &headers,
-        timestamp: record.timestamp,
-        partition: record.partition,
-    };
-    producer.send(topic, &record).await
 }

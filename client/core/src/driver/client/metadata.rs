@@ -107,6 +107,33 @@ impl<R: Runtime> Client<R> {
         }
     }
 
+    /// Waits briefly until every reachable broker knows so many partitions of a topic, because a new
+    /// connection may ask any of them.
+    #[cfg(feature = "tokio")]
+    pub(crate) async fn until_known_everywhere(&self, topic: &str, partitions: usize) {
+        const LIMIT: std::time::Duration = std::time::Duration::from_secs(2);
+        let call = FetchMetadata {
+            topics: Some(vec![topic.to_owned()]),
+        };
+        let brokers =
+            self.with_metadata(|metadata| Vec::from_iter(metadata.brokers().map(|it| it.id)));
+
+        let ask_all = async {
+            for broker in brokers {
+                while let Ok(link) = self.link(broker).await
+                    && let Ok(answer) = self.call_on(&link, &call).await
+                    && answer
+                        .topics
+                        .iter()
+                        .all(|it| it.partitions.len() < partitions)
+                {
+                    R::sleep(RETRY_BACKOFF / 10).await;
+                }
+            }
+        };
+        R::timeout(LIMIT, ask_all).await;
+    }
+
     /// Waits until a topic that was made is in the metadata. That it is not is no failure to make it.
     pub(super) async fn until_known(&self, topic: Option<&str>, deadline_ns: u64) {
         let Some(topic) = topic else { return };

@@ -62,7 +62,7 @@ impl<R: Runtime> Worker<R> {
         }
     }
 
-    fn name_of(&self, id: TopicId) -> Option<&str> {
+    pub(super) fn name_of(&self, id: TopicId) -> Option<&str> {
         let has_id = |name: &&str| {
             self.client
                 .with_metadata(|all| all.topic(name).is_some_and(|it| it.id == id))

@@ -1,0 +1,111 @@
+//! The connection to a cluster, from which the other handles are built.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{ConsumerBuilder, ProducerBuilder, WorkerBuilder, millis};
+use crate::config::{Config, Role};
+use crate::security::Security;
+use crate::{ClientError, threaded};
+
+/// A connection to a cluster. Clones share it.
+///
+/// Its thread ends after the last handle that was built from it. The process does not wait for that thread,
+/// so await deliveries and close consumers before exiting.
+#[derive(Clone, Debug)]
+pub struct Client {
+    pub(super) thread: threaded::Client,
+    /// The defaults of its builders.
+    pub(super) config: Arc<Config>,
+}
+
+impl Client {
+    /// Connects with the default settings to one of the comma-separated `HOST:PORT`. Safe to cancel.
+    ///
+    /// # Errors
+    /// An address is invalid, or no broker responds.
+    pub async fn connect(bootstrap_servers: &str) -> Result<Client, ClientError> {
+        Client::builder(bootstrap_servers).connect().await
+    }
+
+    /// Begins a client with other settings.
+    pub fn builder(bootstrap_servers: &str) -> ClientBuilder {
+        let mut config = Config::new(Role::Admin);
+        config.bootstrap_servers = bootstrap_servers.to_owned();
+        ClientBuilder::from(config)
+    }
+
+    /// Begins a producer.
+    pub fn producer(&self) -> ProducerBuilder {
+        ProducerBuilder::new(self)
+    }
+
+    /// Begins a consumer.
+    pub fn consumer(&self) -> ConsumerBuilder {
+        ConsumerBuilder::new(self)
+    }
+
+    /// Begins a worker of a queue, which Kafka calls a share group.
+    pub fn worker(&self) -> WorkerBuilder {
+        WorkerBuilder::new(self)
+    }
+}
+
+/// The settings of a [`Client`]. One that is made from a [`Config`] also gives the client's producers and
+/// consumers their defaults.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct ClientBuilder(Config);
+
+impl From<Config> for ClientBuilder {
+    fn from(config: Config) -> ClientBuilder {
+        ClientBuilder(config)
+    }
+}
+
+impl ClientBuilder {
+    /// The name in the brokers' logs and quotas: `client.id`.
+    pub fn client_id(mut self, id: impl Into<String>) -> Self {
+        self.0.client.client_id = id.into();
+        self
+    }
+
+    /// TLS and SASL. The default is plaintext without a login.
+    pub fn security(mut self, security: Security) -> Self {
+        self.0.security = security;
+        self
+    }
+
+    /// How long connecting to one address may take. The default is 5 seconds.
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.0.client.connect_timeout_ms = millis(timeout);
+        self
+    }
+
+    /// How long one response may take. The default is 40 seconds.
+    pub fn request_timeout(mut self, timeout: Duration) -> Self {
+        self.0.client.request_timeout_ms = millis(timeout);
+        self
+    }
+
+    /// For how long an admin call or a commit is retried. The default is 15 seconds.
+    pub fn call_timeout(mut self, timeout: Duration) -> Self {
+        self.0.client.call_timeout_ms = millis(timeout);
+        self
+    }
+
+    /// Starts the client's thread, and connects. Safe to cancel.
+    ///
+    /// # Errors
+    /// An address is invalid, no broker responds, or the login fails.
+    pub async fn connect(self) -> Result<Client, ClientError> {
+        let config = self.0;
+        let (settings, security) = (config.client.clone(), config.security.clone());
+        let thread =
+            threaded::Client::connect_secure(&config.bootstrap_servers, settings, security).await?;
+        Ok(Client {
+            thread,
+            config: Arc::new(config),
+        })
+    }
+}

@@ -1,0 +1,72 @@
+//! The async API: producers, consumers, transactions, queues and admin calls.
+//!
+//! A [`Client`] runs the driver on a thread of its own. All handles and futures are `Send`, and work under
+//! any executor. Each producer, consumer and worker has its own connections on that thread.
+//!
+//! ```no_run
+//! use highwater_client_core::ClientError;
+//! use highwater_client_core::async_api::{Client, Start};
+//!
+//! async fn run() -> Result<(), ClientError> {
+//!     let client = Client::connect("127.0.0.1:9092").await?;
+//!     client.create_topic("orders").partitions(3).if_not_exists().await?;
+//!
+//!     let producer = client.producer().build().await?;
+//!     producer.send("orders", "paid").await?.await?;
+//!
+//!     let consumer = client.consumer().start(Start::BEGINNING);
+//!     let mut consumer = consumer.subscribe("billing", ["orders"]).await?;
+//!     println!("{:?}", consumer.recv().await?.value());
+//!     consumer.close().await
+//! }
+//! ```
+//!
+//! Every async function says what happens when its future is dropped, for example in `select!`.
+
+#![deny(missing_docs)]
+
+mod admin;
+mod client;
+mod consumer;
+mod message;
+mod producer;
+mod record;
+mod remote;
+mod transaction;
+mod worker;
+
+pub use admin::NewTopic;
+pub use client::{Client, ClientBuilder};
+pub use consumer::{Consumer, ConsumerBuilder, Event};
+pub use message::Message;
+pub use producer::{Delivery, Producer, ProducerBuilder, Receipt};
+pub use record::Record;
+pub use transaction::TransactionalProducer;
+pub use worker::{Job, Worker, WorkerBuilder};
+
+pub use crate::calls::OffsetSpec;
+pub use crate::consumer::Start;
+pub use crate::group::TopicPartition;
+
+use std::time::Duration;
+
+/// Whole milliseconds, rounded up, and at most what the protocol's fields hold.
+fn millis(duration: Duration) -> u64 {
+    duration
+        .as_nanos()
+        .div_ceil(1_000_000)
+        .min(i32::MAX as u128) as u64
+}
+
+fn owned_names(names: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
+    Vec::from_iter(names.into_iter().map(|name| name.as_ref().to_owned()))
+}
+
+fn check_subscription(group: &str, topics: &[String]) -> Result<(), crate::ClientError> {
+    if group.is_empty() || topics.is_empty() {
+        return Err(crate::ClientError::Usage(
+            "a subscription needs the name of a group and at least one topic".to_owned(),
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,192 @@
+//! The producer and its builder.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use super::{Client, Record, TransactionalProducer, millis};
+use crate::driver::TransactionSettings;
+use crate::partitioner::Partitioner;
+use crate::producer::{Acks, ProducerSettings};
+use crate::{ClientError, Codec, threaded};
+
+/// The settings of a producer, from [`Client::producer`].
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct ProducerBuilder {
+    client: Client,
+    settings: ProducerSettings,
+    /// Replaces `linger_ms` of the settings.
+    linger: Option<Duration>,
+    transaction: TransactionSettings,
+}
+
+impl ProducerBuilder {
+    pub(super) fn new(client: &Client) -> ProducerBuilder {
+        ProducerBuilder {
+            client: client.clone(),
+            settings: client.config.producer.clone(),
+            linger: None,
+            transaction: client.config.transaction.clone(),
+        }
+    }
+
+    /// Which replicas must have a record: `acks`. The default is all, which is also idempotent.
+    pub fn acks(mut self, acks: Acks) -> Self {
+        self.settings.acks = acks;
+        self
+    }
+
+    /// `compression.type`. The default is none.
+    pub fn compression(mut self, codec: Codec) -> Self {
+        self.settings.codec = codec;
+        self
+    }
+
+    /// How long a batch waits for more records: `linger.ms`. Microseconds count, except in transactions.
+    /// The default is zero, with which records gather only while earlier batches are in flight.
+    pub fn linger(mut self, linger: Duration) -> Self {
+        self.settings.linger_ms = millis(linger);
+        self.linger = Some(linger);
+        self
+    }
+
+    /// The largest batch before compression: `batch.size`. The default is 1,000,000.
+    pub fn batch_bytes(mut self, bytes: usize) -> Self {
+        self.settings.batch_bytes_max = bytes;
+        self
+    }
+
+    /// The largest record: `max.request.size`. The default is 1,000,000.
+    pub fn record_bytes(mut self, bytes: usize) -> Self {
+        self.settings.record_bytes_max = Some(bytes);
+        self
+    }
+
+    /// The memory for batches that are not delivered: `buffer.memory`. The default is 64 MiB. Up to 1,024
+    /// further records wait in front of it.
+    pub fn buffer_bytes(mut self, bytes: usize) -> Self {
+        self.settings.buffer_bytes_max = bytes;
+        self
+    }
+
+    /// For how long a record is retried: `delivery.timeout.ms`. The default is two minutes.
+    pub fn delivery_timeout(mut self, timeout: Duration) -> Self {
+        self.settings.delivery_timeout_ms = millis(timeout);
+        self
+    }
+
+    /// How keys map to partitions. The default is that of Java's client.
+    pub fn partitioner(mut self, partitioner: Partitioner) -> Self {
+        self.settings.partitioner = partitioner;
+        self
+    }
+
+    /// When the broker aborts an open transaction: `transaction.timeout.ms`. The default is one minute.
+    pub fn transaction_timeout(mut self, timeout: Duration) -> Self {
+        self.transaction.timeout_ms = millis(timeout) as i32;
+        self
+    }
+
+    /// Starts a producer without transactions. Safe to cancel.
+    ///
+    /// # Errors
+    /// The client's settings have a `transactional.id`, or its thread has ended.
+    pub async fn build(self) -> Result<Producer, ClientError> {
+        if !self.transaction.id.is_empty() {
+            return Err(ClientError::Usage(
+                "transactional.id is set; use `transactional` instead of `build`".to_owned(),
+            ));
+        }
+        let started = threaded::Producer::start_on(
+            &self.client.thread,
+            |shared| shared.sibling(),
+            self.settings,
+            self.linger,
+        );
+        started.await.map(Producer)
+    }
+
+    /// Starts a producer of transactions, and fences earlier ones with the same `transactional.id`.
+    /// If this is cancelled, they may be fenced all the same.
+    ///
+    /// # Errors
+    /// The settings are invalid, or the coordinator cannot be reached.
+    pub async fn transactional(mut self, id: &str) -> Result<TransactionalProducer, ClientError> {
+        self.transaction.id = id.to_owned();
+        TransactionalProducer::start(&self.client, self.transaction, self.settings).await
+    }
+}
+
+/// A producer. Clones share it. The records that one task sends to a partition keep their order.
+///
+/// After the last clone is dropped, the client's thread still delivers the queued records.
+#[derive(Clone, Debug)]
+pub struct Producer(threaded::Producer);
+
+impl Producer {
+    /// Queues a record, and waits only if the buffer is full. Await the [`Delivery`] for the result.
+    ///
+    /// Safe to cancel: the record is then not sent.
+    ///
+    /// # Errors
+    /// The client's thread has ended. All other errors come from the [`Delivery`].
+    pub async fn send(
+        &self,
+        topic: &str,
+        record: impl Into<Record>,
+    ) -> Result<Delivery, ClientError> {
+        self.0.send(topic, record.into().0).await.map(Delivery)
+    }
+
+    /// Waits until every record so far is delivered or has failed. Only its [`Delivery`] says which.
+    ///
+    /// Safe to cancel.
+    ///
+    /// # Errors
+    /// The client's thread has ended.
+    pub async fn flush(&self) -> Result<(), ClientError> {
+        self.0.flush().await
+    }
+
+    /// Stores the partition's next record only at `offset`, and each later one only directly after it.
+    /// If another writer gets in between, they fail with `OffsetOutOfRange` until the next call.
+    ///
+    /// If this is cancelled, the condition may be set all the same.
+    ///
+    /// # Errors
+    /// The partition does not exist or has undelivered records, or `acks` is not all.
+    pub async fn expect_offset(
+        &self,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+    ) -> Result<(), ClientError> {
+        self.0.expect_offset(topic, partition, offset).await
+    }
+}
+
+/// Where a record is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// The record's partition.
+    pub partition: i32,
+    /// Its offset, unless the broker did not name it, as with `acks=0`.
+    pub offset: Option<i64>,
+}
+
+/// The future result of a record. Safe to cancel: the record is sent whether or not this is awaited.
+#[derive(Debug)]
+#[must_use = "only the delivery says whether the record was stored"]
+pub struct Delivery(threaded::DeliveryFuture);
+
+impl Future for Delivery {
+    type Output = Result<Receipt, ClientError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let polled = Pin::new(&mut self.0).poll(context);
+        polled.map_ok(|(partition, offset)| Receipt { partition, offset })
+    }
+}

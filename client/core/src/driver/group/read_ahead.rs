@@ -1,0 +1,33 @@
+//! For a caller that takes records before it has processed the earlier ones.
+
+use super::{GroupConsumer, Rebalance};
+use crate::ClientError;
+use crate::driver::Runtime;
+use crate::group::TopicPartition;
+
+impl<R: Runtime> GroupConsumer<R> {
+    /// Positions and commits stop at the offset that `first_unfinished` returns for a partition.
+    pub(crate) fn hold_back_with(
+        &mut self,
+        first_unfinished: impl Fn(&TopicPartition) -> Option<i64> + 'static,
+    ) {
+        self.first_unfinished = Box::new(first_unfinished);
+    }
+
+    /// Does all that a poll does for the group, and takes no records.
+    pub(crate) async fn attend(
+        &self,
+        mut on_rebalance: impl AsyncFnMut(Rebalance),
+    ) -> Result<(), ClientError> {
+        self.check_in()?;
+        while self.follow_change(&mut on_rebalance).await? {
+            self.check_in()?;
+        }
+        self.commit_when_due();
+        Ok(())
+    }
+
+    pub(crate) fn commits_by_itself(&self) -> bool {
+        self.settings.commit_interval_ms.is_some()
+    }
+}
