@@ -3,7 +3,7 @@
 //! The cache only ever replaces what a newer answer names. A leader epoch never goes back: an
 //! answer from a broker that lags behind must not send producers to a deposed leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::{ErrorCode, TopicId};
 
@@ -59,7 +59,11 @@ pub struct MetadataCache {
     cluster_id: Option<String>,
     controller_id: Option<i32>,
     topics: BTreeMap<String, TopicMetadata>,
+    /// Topics that a broker has said do not exist. It is emptied at [`ABSENT_MAX`].
+    absent: BTreeSet<String>,
 }
+
+const ABSENT_MAX: usize = 1024;
 
 impl MetadataCache {
     /// Takes in an answer; topics it does not name stay as they were.
@@ -75,6 +79,10 @@ impl MetadataCache {
             match ErrorCode::from_code(topic.error_code) {
                 Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
                     self.topics.remove(&topic.name);
+                    if self.absent.len() == ABSENT_MAX {
+                        self.absent.clear();
+                    }
+                    self.absent.insert(topic.name);
                     continue;
                 }
                 // No news about the topic itself: what was known stays the best guess.
@@ -117,6 +125,11 @@ impl MetadataCache {
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<&TopicMetadata> {
         self.topics.get(name)
+    }
+
+    /// Whether no response has said anything about a topic yet.
+    pub(crate) fn is_unheard_of(&self, name: &str) -> bool {
+        !self.topics.contains_key(name) && !self.absent.contains(name)
     }
 
     /// All topics that were requested and exist, by name.
@@ -208,6 +221,7 @@ impl MetadataCache {
     /// Forgets all topics.
     pub fn forget_all(&mut self) {
         self.topics.clear();
+        self.absent.clear();
     }
 
     /// Forgets a topic, so that its next use requests it again.

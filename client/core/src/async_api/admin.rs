@@ -67,7 +67,8 @@ impl IntoFuture for NewTopic {
         let create = async move |client: on_tokio::Client| {
             match client.call(Target::Controller, &call).await {
                 Err(error) if may_exist && error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
-                result => drop(result?),
+                Err(error) => return Err(error),
+                Ok(_) => {}
             }
             client.until_known_everywhere(&call.name, 1).await;
             Ok(())
@@ -124,7 +125,8 @@ impl Client {
         self.call(Target::Controller, DeleteTopic { name }).await
     }
 
-    /// Raises the number of a topic's partitions to `total`. If this is cancelled, it may still take effect.
+    /// Raises the number of a topic's partitions to `total`. If this is cancelled, it may still take
+    /// effect.
     pub async fn grow_topic(&self, topic: &str, total: i32) -> Result<(), ClientError> {
         let call = CreatePartitions {
             topic: topic.to_owned(),
@@ -318,7 +320,8 @@ impl Client {
             .await
     }
 
-    /// Deletes the ACLs that match a filter, and returns them. If this is cancelled, it may still take effect.
+    /// Deletes the ACLs that match a filter, and returns them. If this is cancelled, it may still take
+    /// effect.
     pub async fn delete_acls(&self, filter: AclFilter) -> Result<Vec<Acl>, ClientError> {
         self.call(Target::Controller, DeleteAcls(vec![filter]))
             .await

@@ -360,6 +360,10 @@ impl Consumer {
                     return None;
                 }
                 partition.back_off(now, error);
+                if metadata.is_unheard_of(&partition.topic) {
+                    // Its first look-up is under way.
+                    partition.trouble = None;
+                }
                 self.metadata_wanted.insert(Rc::clone(&partition.topic));
                 None
             }

@@ -134,6 +134,24 @@ impl Story {
 }
 
 #[test]
+fn a_topic_is_missing_only_once_a_broker_has_said_so() {
+    let mut story = Story::new(Start::Offset(0));
+    story.metadata.forget_all();
+    assert!(story.poll_request().is_none());
+    assert_eq!(story.consumer.trouble(), None);
+
+    let mut absent = answer("t", &[]);
+    absent.topics[0].error_code = ErrorCode::UnknownTopicOrPartition.code();
+    story.metadata.update(absent);
+    story.now.monotonic_ns += 1_000_000_000;
+    assert!(story.poll_request().is_none());
+    assert!(matches!(
+        story.consumer.trouble(),
+        Some(ClientError::UnknownTopic { .. })
+    ));
+}
+
+#[test]
 fn an_election_ends_the_backoff() {
     let mut story = Story::new(Start::Offset(0));
     let request = story.fetches(0);

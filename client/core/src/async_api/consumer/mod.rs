@@ -119,7 +119,9 @@ impl Consumer {
             let member = feeder.member()?;
             if member.commits_by_itself() {
                 return Err(ClientError::Usage(
-                    "the consumer also commits outside of transactions; build it with `manual_commit`".to_owned(),
+                    "the consumer also commits outside of transactions; build it with \
+                     `manual_commit`"
+                        .to_owned(),
                 ));
             }
             member.offsets_for_transaction()
@@ -152,8 +154,8 @@ impl Consumer {
         self.remote.run(step).await
     }
 
-    /// Returns no messages of a partition until it is resumed or assigned anew. If this is cancelled, it may
-    /// still take effect.
+    /// Returns no messages of a partition until it is resumed or assigned anew. If this is cancelled, it
+    /// may still take effect.
     ///
     /// # Errors
     /// The partition is not assigned to this consumer.
