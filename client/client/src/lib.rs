@@ -8,6 +8,6 @@
 pub use highwater_client_core::*;
 
 /// Compiles the examples of the guide, which uses every API.
-#[cfg(all(doctest, feature = "monoio", feature = "tokio"))]
+#[cfg(all(doctest, feature = "monoio", feature = "polling", feature = "tokio"))]
 #[doc = include_str!("../README.md")]
 struct Guide;

@@ -6,9 +6,13 @@
 //! groups of its own, so they run side by side. Wherever brokers may differ, a comment has it.
 
 mod admin;
+#[cfg(feature = "tokio")]
+mod async_api;
 mod consume;
 mod errors;
 mod group;
+#[cfg(all(feature = "polling", feature = "tokio"))]
+mod polling;
 mod produce;
 mod suite;
 #[cfg(feature = "tokio")]
