@@ -13,7 +13,7 @@ from kit import commands, machine
 from kit.binary import ROOT, target_dir
 from kit.highwater import Highwater
 from kit.packages import require, run
-from packager import MACHINE, VERSION, notices
+from packager import MACHINE, VERSION, c_library, notices
 
 STATIC_TARGET = f"{MACHINE}-unknown-linux-musl"
 # Where each shell looks, below `share`.
@@ -29,7 +29,7 @@ class Build:
     """A binary as it is shipped."""
 
     name: str
-    tree: Path  # bin/ and share/, as below /usr
+    tree: Path  # bin/, share/ and the C library, as below /usr
     debug: Path
 
     @property
@@ -63,6 +63,8 @@ def compile_binary(libc):
         require(**{"musl-gcc": "musl-tools"})
         environment[f"CC_{STATIC_TARGET.replace('-', '_')}"] = "musl-gcc"
         command, directory = [*command, "--target", STATIC_TARGET], directory / STATIC_TARGET
+    else:
+        command += ["--package", "highwater-c"]
     subprocess.run(command, cwd=ROOT, env=environment, check=True)
     return directory / "dist" / "highwater"
 
@@ -83,6 +85,8 @@ def stage(compiled: Path, libc: str, work: Path) -> Build:
     run(["objcopy", "--only-keep-debug", "--compress-debug-sections", compiled, built.debug])
     run(["objcopy", "--strip-all", f"--add-gnu-debuglink={built.debug}", compiled, built.program])
     add_documents(built.program, built.tree / "share")
+    if libc == "gnu" and compiled.with_name(c_library.COMPILED).exists():
+        c_library.stage(compiled.with_name(c_library.COMPILED), built.tree)
     return built
 
 
@@ -143,4 +147,7 @@ def try_out(archive, debug, has_lines):
         with Highwater(program, directory / "data") as broker:
             seconds = time.monotonic() - began
             a_record_comes_back(program, address=broker.address)
+            if (directory / "lib").exists():
+                commands.output(program, "topic", "create", "c", "-p1", address=broker.address)
+                c_library.try_out(directory, directory, f"bootstrap.servers={broker.address}", "c")
     return seconds

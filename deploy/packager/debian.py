@@ -59,13 +59,14 @@ def libraries_of(program, work):
 def pack(built, work, output):
     """(the package, that of the debug information)"""
     root, debug_root = work / "deb", work / "dbgsym"
-    shutil.copytree(built.tree, root / "usr")
+    shutil.copytree(built.tree, root / "usr", symlinks=True)
     place(built.tree / "share/doc/highwater/LICENSE", root / "usr/share/doc/highwater/copyright")
     place(DEBIAN / "highwater.service", root / "usr/lib/systemd/system/highwater.service")
     place(DEBIAN / "highwater.toml", root / "etc/highwater/highwater.toml")
     for script in ("postinst", "prerm"):
         place(DEBIAN / script, root / "DEBIAN" / script)
     (root / "DEBIAN" / "conffiles").write_text("/etc/highwater/highwater.toml\n")
+    (root / "DEBIAN" / "triggers").write_text("activate-noawait ldconfig\n")
     build_id = built.build_id
     place(built.debug, debug_root / f"usr/lib/debug/.build-id/{build_id[:2]}/{build_id[2:]}.debug")
     return (

@@ -42,7 +42,8 @@ def pack(built, work, output):
     for directory, owner in (("/usr/bin", 0), (DATA_DIR, USER), ("/tmp", USER)):
         run(["install", "-d", "-o", owner, "-g", owner, f"{root}{directory}"])
     shutil.copy(built.program, root / "usr" / "bin")
-    shutil.copytree(built.tree / "share" / "doc", root / "usr" / "share" / "doc")
+    shutil.copytree(built.tree / "share" / "doc", root / "usr" / "share" / "doc",
+                    ignore=shutil.ignore_patterns("examples"))
     system_files.add(built.program, root)
     run(["umoci", "repack", "--image", image, bundle])
     settings = [

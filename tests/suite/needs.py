@@ -208,6 +208,9 @@ WRAPPERS = (ROOT_USER, PRIVATE_NETWORK, EPOLL, OWN_PROCESS)
 
 CC = Package("cc", "gcc libc6-dev")
 CXX = Package("g++", "g++")
+C_BUILD_TOOLS = (
+    Package("cmake", "cmake"), Package("make", "make"), Package("pkg-config", "pkgconf")
+)
 JAVA_TOOLS = (Package("javac", "default-jdk-headless"), Package("mvn", "maven"))
 JAVA = (*JAVA_TOOLS, Downloads("Kafka's Java client", "java"))
 APPLICATIONS = (
@@ -221,7 +224,7 @@ KERBEROS = Package(str(kerberos.KDC), kerberos.PACKAGES)
 KCAT = Package("kcat", "kcat")
 GO = Package("go", "golang-go")
 NEXTEST, CARGO_DENY = CargoTool("cargo-nextest"), CargoTool("cargo-deny")
-SEMVER_CHECKS = CargoTool("cargo-semver-checks")
+SEMVER_CHECKS, CBINDGEN = CargoTool("cargo-semver-checks"), CargoTool("cbindgen")
 PROMTOOL = UnpackedPromtool("promtool", "prometheus")
 OPENSSL = Package("openssl", "openssl")
 VALGRIND = Package("valgrind", "valgrind")

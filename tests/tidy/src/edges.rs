@@ -94,6 +94,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
             "highwater-port",
         ],
     ),
+    ("highwater-c", &["highwater-client"]),
     ("highwater-client", &["highwater-client-core"]),
     (
         "highwater-client-core",
@@ -249,6 +250,10 @@ pub const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("highwater-floor", &[]),
+    (
+        "highwater-perf-clients",
+        &["highwater-client-core", "highwater-wire"],
+    ),
     ("highwater-schemas", &["highwater-base", "highwater-client"]),
     ("highwater-bench-report", &[]),
     (

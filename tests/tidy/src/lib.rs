@@ -71,6 +71,7 @@ pub const UNSAFE_ALLOWED: &[&str] = &[
     "perf/floor/",
     "net/tls/src/aws_lc.rs",
     "net/gssapi/",
+    "client/c/",
     "bench-harness/load/src/clock.rs",
     "/tests/allocations.rs",
 ];

@@ -1,0 +1,11 @@
+cmake_minimum_required(VERSION 3.16)
+project(highwater-examples C CXX)
+
+find_package(highwater REQUIRED)
+
+add_executable(produce produce.c)
+target_link_libraries(produce highwater::highwater)
+
+add_executable(consume consume.cpp)
+target_compile_features(consume PRIVATE cxx_std_20)
+target_link_libraries(consume highwater::highwater)
