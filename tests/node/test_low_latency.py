@@ -1,0 +1,84 @@
+"""`idle=spin` and `lock_memory`."""
+
+import ctypes
+import re
+import resource
+from pathlib import Path
+
+import pytest
+
+from kit.checks import running
+from kit.highwater import refused_start
+from kit.kafka import create_topic, produce
+from kit.records import record_batch
+from suite import needs
+
+pytestmark = pytest.mark.middle
+
+PR_CAPBSET_DROP, CAP_IPC_LOCK = 24, 14
+RECORDS = 300
+
+
+def status(directory, field):
+    return int(re.search(rf"(?m)^{field}:\s*(\d+)", (directory / "status").read_text())[1])
+
+
+@pytest.mark.needs(needs.RING)
+@pytest.mark.parametrize("idle", ["spin", "adaptive"])
+def test_only_a_spinning_shard_stays_awake_during_its_writes(args, data_dir, idle):
+    with (
+        running(args, data_dir, cores=1, sets=[f"idle={idle}"]) as broker,
+        broker.connect() as connection,
+    ):
+        create_topic(connection, "t")
+        produce(connection, "t", record_batch())
+        tasks = Path(f"/proc/{broker.process.pid}/task").iterdir()
+        shard = next(task for task in tasks if (task / "comm").read_text() == "core-0\n")
+
+        before = status(shard, "voluntary_ctxt_switches")
+        for _ in range(RECORDS):
+            assert produce(connection, "t", record_batch())[0] == 0
+        sleeps = status(shard, "voluntary_ctxt_switches") - before
+
+    # The kernel may still stop a thread for a lock or a page.
+    assert (sleeps < RECORDS // 10) == (idle == "spin"), f"{sleeps} sleeps in {RECORDS} writes"
+
+
+def may_lock_without_limit():
+    capabilities = re.search(r"CapEff:\s*(\w+)", Path("/proc/self/status").read_text())[1]
+    is_initial_namespace = "4294967295" in Path("/proc/self/uid_map").read_text()
+    has_capability = is_initial_namespace and int(capabilities, 16) >> CAP_IPC_LOCK & 1
+    return has_capability or resource.getrlimit(resource.RLIMIT_MEMLOCK)[1] < 0
+
+
+@pytest.mark.skipif(not may_lock_without_limit(), reason="this user's locked memory is limited")
+def test_locked_memory_is_what_the_node_has_used(args, data_dir):
+    with (
+        running(args, data_dir, cores=2, sets=["lock_memory=true"]) as broker,
+        broker.connect() as connection,
+    ):
+        create_topic(connection, "t")
+        for _ in range(20):
+            assert produce(connection, "t", record_batch([bytes(500_000)]))[0] == 0
+        usage = Path(f"/proc/{broker.process.pid}/smaps").read_text()
+
+    mappings = re.findall(r"(?ms)^Rss:\s*(\d+).*?^VmFlags:(.*?)$", usage)
+    locked_kb, unlocked_kb = (
+        sum(int(rss) for rss, flags in mappings if (" lo " in flags) == wanted)
+        for wanted in (True, False)
+    )
+    # The rings belong to the kernel, which never swaps them.
+    assert unlocked_kb < locked_kb // 20, (locked_kb, unlocked_kb)
+    assert locked_kb < 500_000, "it has made its reservations resident"
+
+
+def test_a_limit_of_locked_memory_stops_the_start(args, data_dir):
+    hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)[1] % 2**64
+
+    def restrict():
+        # It would be enough for the start, but not for what a node may allocate later.
+        resource.setrlimit(resource.RLIMIT_MEMLOCK, (min(hard, 1 << 30),) * 2)
+        ctypes.CDLL(None).prctl(PR_CAPBSET_DROP, ctypes.c_ulong(CAP_IPC_LOCK), 0, 0, 0)
+
+    refused_start(args.binary, data_dir, "lock_memory is true", "ulimit -l unlimited",
+                  sets=["lock_memory=true"], before=restrict)
