@@ -1,7 +1,12 @@
 """Formats, lints, types and licences."""
 
+import re
+import shutil
+
 import pytest
 
+from kit import commands, machine
+from kit.binary import ROOT
 from source.programs import IDLE, run
 from suite import needs
 
@@ -38,6 +43,20 @@ def test_licences():
 @pytest.mark.computing
 @pytest.mark.needs(needs.SEMVER_CHECKS, needs.Commit(needs.LAST_RELEASE))
 def test_client_api():
-    # Without --release-type, a step from 0.1 to 0.2 would allow every change.
-    run(f"{IDLE} cargo semver-checks --package highwater-client --all-features",
-        "--release-type=minor", f"--baseline-rev={needs.LAST_RELEASE}")
+    with machine.directory("client-api") as copy:
+        # The tool does not follow a re-export into another crate, so the core takes the name.
+        files = commands.output("git", "ls-files", cwd=ROOT)
+        commands.output("sh", "-c", f"tar -cf - -T - | tar -xf - -C {copy}", stdin=files, cwd=ROOT)
+        facade, core = copy / "client" / "client", copy / "client" / "core"
+        shutil.copytree(core / "src", facade / "src", dirs_exist_ok=True)
+        manifest = (core / "Cargo.toml").read_text().replace("-client-core", "-client")
+        default = re.search(r"(?m)^default = .*", (facade / "Cargo.toml").read_text())[0]
+        (facade / "Cargo.toml").write_text(manifest.replace("[features]", f"[features]\n{default}"))
+
+        release = copy / "release"
+        run("git clone --quiet --shared --no-checkout .", release)
+        run("git -C", release, "checkout", "--quiet", needs.LAST_RELEASE)
+        # Without --release-type, a step from 0.1 to 0.2 would allow every change.
+        run(f"{IDLE} cargo semver-checks --package highwater-client --all-features",
+            "--release-type=minor", f"--manifest-path={facade / 'Cargo.toml'}",
+            f"--baseline-root={release / 'client' / 'client'}")
