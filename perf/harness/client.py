@@ -7,7 +7,7 @@ from argparse import Namespace
 from typing import Any
 
 from kit import commands
-from kit.binary import ROOT
+from kit.binary import ROOT, target_dir
 from kit.packages import CACHE
 
 from .bench import Bench, Line, at_most, median
@@ -16,15 +16,24 @@ from .processes import pinned
 
 HELP = """\
 Measures the CPU time and the latency of the Rust client and of librdkafka, in turn on one core.
+The rows `async_*` compare the async API with the futures and streams of the rdkafka crate.
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 
 examples:
-  perf/run client            three rounds: about two minutes
+  perf/run client            three rounds: about four minutes
 """
 # Records per second, records that are due together, and bytes of a record.
 LOADS = {"single": (2000, 1, 1024), "bursts": (200_000, 200, 100), "consume": ()}
-KEYS = [*(f"{it}_cpu_ratio" for it in LOADS), "single_p99_ratio", "bursts_p99_ratio"]
+KEYS = [*(f"{api}{it}_cpu_ratio" for api in ("", "async_") for it in LOADS),
+        "single_p99_ratio", "bursts_p99_ratio"]
 LIBRDKAFKA = CACHE / "rdkafka-target" / "release" / "load"
+# Two programs with the same loads and arguments.
+RDKAFKA, OURS = LIBRDKAFKA.with_name("peer"), target_dir() / "release" / "highwater-perf-clients"
+
+
+def build_loads() -> None:
+    commands.output(sys.executable, ROOT / "tests/clients/install.py", "rdkafka", limit_s=1800)
+    commands.output("cargo", "build", "--release", f"--package={OURS.name}", cwd=ROOT, limit_s=None)
 
 
 def run(bench: Bench, *words: object) -> tuple[Any, float]:
@@ -44,8 +53,19 @@ def pair(bench: Bench, address: str, topic: str, load: tuple[int, ...]) -> list[
     return [theirs, (series_of(report, PRODUCE if load else FETCH), cpu_us)]
 
 
+def async_cpu_us(bench: Bench, address: str, load: tuple[int, ...]) -> list[list[float]]:
+    """Per record, for each side and round. The consumers read what the bursts have left."""
+    mode, topic = ("produce", f"async-{load[1]}") if load else ("consume", "async-200")
+    sides: list[list[float]] = [[], []]
+    for _ in range(bench.rounds):
+        for program, side in zip((RDKAFKA, OURS), sides, strict=True):
+            figures, cpu_us = run(bench, program, mode, address, topic, bench.seconds, *load)
+            side.append(cpu_us / figures["records"])
+    return sides
+
+
 def measure(bench: Bench, _options: Namespace) -> list[Line]:
-    commands.output(sys.executable, ROOT / "tests/clients/install.py", "rdkafka", limit_s=1800)
+    build_loads()
     bench.serve_where_the_disk_interrupts()
     lines = []
 
@@ -60,4 +80,6 @@ def measure(bench: Bench, _options: Namespace) -> list[Line]:
             add(f"{name}_cpu", [[cpu / it["records"] for it, cpu in side] for side in sides], 0.5)
             if load:
                 add(f"{name}_p99", [[it["latency"]["p99_us"] for it, _ in s] for s in sides], 1)
+                bench.create_topic(node, f"async-{load[1]}")
+            add(f"async_{name}_cpu", async_cpu_us(bench, node.address, load), 0.5)
     return lines

@@ -10,7 +10,7 @@ from kit.binary import existing, target_dir
 from . import (
     builds, client, cluster_command, compaction, console, consume, cutover, durable, fairness,
     footprint, isolation, kerberos, many_partitions, mirrors, omission, pace, page_commands,
-    queues, report, security, stock_producer, tiering, transactions,
+    polling, queues, report, security, stock_producer, tiering, transactions,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
@@ -25,6 +25,7 @@ SUITES = {
     "transactions": (transactions, "commits and large groups, beside Apache Kafka"),
     "stock-producer": (stock_producer, "Kafka's ProducerPerformance, beside Apache Kafka"),
     "client": (client, "the Rust client, beside librdkafka"),
+    "polling": (polling, "the polling client, beside librdkafka and Aeron Archive"),
     "console": (console, "the web console on a large cluster"),
     "kerberos": (kerberos, "a producer beside Kerberos logins"),
     "security": (security, "TLS, logins and quotas, beside Apache Kafka"),
