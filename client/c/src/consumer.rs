@@ -260,7 +260,8 @@ pub unsafe extern "C" fn hw_consumer_position(
     }
 }
 
-/// Whether every partition was read up to the end that its last response named.
+/// Whether every partition was read up to the end that its last response named, or has ended with an
+/// error of a poll.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn hw_consumer_reached_end(
     consumer: *mut hw_consumer,

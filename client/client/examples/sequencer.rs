@@ -40,7 +40,7 @@ struct Sequencer {
 impl Sequencer {
     /// Applies the log's events until it has been silent for a while. Returns the offset of the next one.
     fn stand_by(&mut self) -> Outcome<i64> {
-        let mut last_event = Instant::now();
+        let (mut last_event, mut last_trouble) = (Instant::now(), None);
         loop {
             if let Some(batch) = self.consumer.poll_waiting(WAIT)? {
                 for record in batch.records() {
@@ -49,6 +49,14 @@ impl Sequencer {
                     self.next_number = number.parse::<u64>()? + 1;
                 }
                 last_event = Instant::now();
+            }
+
+            let trouble = self.consumer.trouble();
+            if trouble != last_trouble {
+                trouble
+                    .iter()
+                    .for_each(|error| eprintln!("retrying: {error}"));
+                last_trouble = trouble;
             }
 
             // The producer looks the topic up beforehand, so that taking over does not have to.

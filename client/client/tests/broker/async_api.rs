@@ -308,17 +308,169 @@ fn a_record_that_is_rejected_fails_its_transaction_only() {
 }
 
 #[test]
+fn a_rewind_without_a_commit_returns_to_the_first_message() {
+    run(1, |client, topic| async move {
+        let mut consumer = client
+            .consumer()
+            .manual_commit()
+            .subscribe(&topic, vec![topic.clone()])
+            .await?;
+        let first = loop {
+            fill(&client, &topic, 0, 2).await?;
+            if let Ok(message) = timeout(Duration::from_millis(200), consumer.recv()).await {
+                break message?.offset();
+            }
+        };
+        consumer.rewind().await?;
+        assert_eq!(offsets(&mut consumer, 2).await?, [first, first + 1]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_transaction_fails_if_a_rebalance_takes_its_messages_away() {
+    run(2, |client, topic| async move {
+        fill(&client, &topic, 0, 1).await?;
+        let join = || {
+            from_beginning(&client)
+                .manual_commit()
+                .subscribe(&topic, vec![topic.clone()])
+        };
+        let mut producer = client.producer().transactional(&topic).await?;
+        let mut first = join().await?;
+        first.recv().await?;
+
+        // The classic protocol revokes all partitions, whoever gets them afterwards.
+        let mut second = join().await?;
+        tokio::spawn(async move { while second.recv().await.is_ok() {} });
+        while !matches!(first.next_event().await?, Event::Assigned(_)) {}
+        let sent = producer.send_offsets(&mut first).await;
+        assert!(
+            matches!(sent, Err(ClientError::NotMember { .. })),
+            "{sent:?}"
+        );
+        assert!(producer.commit().await.is_err());
+
+        producer.abort().await?;
+        first.rewind().await?;
+        producer.send_offsets(&mut first).await?;
+        producer.commit().await
+    });
+}
+
+#[test]
+fn the_end_is_known_at_the_start_and_added_partitions_take_records() {
+    run(1, |client, topic| async move {
+        let producer = client.producer().build().await?;
+        producer.send(&topic, "earlier").await?.await?;
+        let mut consumer = client.consumer().assign_all(&topic).await?;
+        producer.send(&topic, "later").await?.await?;
+        assert_eq!(text(&consumer.recv().await?), "later");
+        assert_contains(
+            &consumer.seek(&topic, 0, -2).await.unwrap_err(),
+            &["0 or more"],
+        );
+
+        client.grow_topic(&topic, 2).await?;
+        producer
+            .send(&topic, Record::new("v").partition(1))
+            .await?
+            .await
+            .map(drop)
+    });
+}
+
+#[test]
+fn a_missing_topic_is_the_trouble_of_members_and_workers() {
+    run(1, |client, topic| async move {
+        let topics = vec![topic.clone(), format!("{topic}-absent")];
+        let consumer = client.consumer().subscribe(&topic, topics.clone()).await?;
+        let worker = client
+            .worker()
+            .subscribe(&format!("{topic}-queue"), topics)
+            .await?;
+        for trouble in [consumer.trouble().await, worker.trouble().await] {
+            assert_contains(&trouble.expect("a trouble"), &["-absent"]);
+        }
+        Ok(())
+    });
+}
+
+async fn configure_queue(client: &Client, group: &str, key: &str, value: &str) -> Outcome {
+    let change = AlterConfig {
+        name: key.to_owned(),
+        operation: ConfigOperation::Set(value.to_owned()),
+    };
+    let call = AlterGroupConfigs {
+        group: group.to_owned(),
+        changes: vec![change],
+    };
+    client.call(Target::Controller, call).await
+}
+
+/// A queue of so many jobs, with locks of two seconds. Apache Kafka allows none that short.
+async fn has_short_locks(client: &Client, topic: &str, jobs: i64) -> Outcome<bool> {
+    configure_queue(client, topic, "share.auto.offset.reset", "earliest").await?;
+    fill(client, topic, 0, jobs).await?;
+    let configured = configure_queue(client, topic, "share.record.lock.duration.ms", "2000").await;
+    let features = client
+        .call(Target::Any, highwater_client::calls::ApiVersions)
+        .await?;
+    assert_eq!(
+        configured.is_ok(),
+        features.require_conditional_append().is_ok(),
+        "{configured:?}"
+    );
+    Ok(configured.is_ok())
+}
+
+#[test]
+fn an_expired_job_does_not_release_its_next_delivery() {
+    run(1, |client, topic| async move {
+        if !has_short_locks(&client, &topic, 1).await? {
+            return Ok(());
+        }
+        let mut worker = client
+            .worker()
+            .subscribe(&topic, vec![topic.clone()])
+            .await?;
+        let (expired, live) = (worker.recv().await?, worker.recv().await?);
+        live.accept();
+        drop(expired);
+        worker.commit().await?;
+        assert!(
+            timeout(Duration::from_secs(1), worker.recv())
+                .await
+                .is_err(),
+            "the job has returned"
+        );
+        Ok(())
+    });
+}
+
+#[test]
+fn waiting_jobs_keep_their_locks_while_the_worker_makes_progress() {
+    run(1, |client, topic| async move {
+        if !has_short_locks(&client, &topic, 16).await? {
+            return Ok(());
+        }
+        let mut worker = client
+            .worker()
+            .subscribe(&topic, vec![topic.clone()])
+            .await?;
+        for _ in 0..16 {
+            let job = worker.recv().await?;
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            job.accept();
+        }
+        worker.close().await
+    });
+}
+
+#[test]
 fn a_job_returns_unless_it_is_accepted_or_rejected() {
     run(1, |client, topic| async move {
-        let earliest = AlterConfig {
-            name: "share.auto.offset.reset".to_owned(),
-            operation: ConfigOperation::Set("earliest".to_owned()),
-        };
-        let call = AlterGroupConfigs {
-            group: topic.clone(),
-            changes: vec![earliest],
-        };
-        client.call(Target::Controller, call).await?;
+        configure_queue(&client, &topic, "share.auto.offset.reset", "earliest").await?;
         fill(&client, &topic, 0, 4).await?;
 
         let mut worker = client

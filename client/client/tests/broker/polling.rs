@@ -148,6 +148,28 @@ fn a_failed_look_up_is_returned_once() {
 }
 
 #[test]
+fn an_added_partition_takes_records() {
+    crate::async_api::run(1, |client, topic| async move {
+        let runtime = tokio::runtime::Handle::current();
+        let behaviour = move || {
+            let mut producer = ready(&bootstrap().unwrap(), &topic);
+            runtime.block_on(client.grow_topic(&topic, 2)).unwrap();
+            let record = RecordToSend {
+                partition: Some(1),
+                ..RecordToSend::default()
+            };
+            until(|| {
+                producer.poll_waiting(WAIT);
+                producer.send(&topic, &record).ok()
+            });
+            assert_eq!(drain(&mut producer)[0].offset, Ok(Some(0)));
+        };
+        tokio::task::spawn_blocking(behaviour).await.unwrap();
+        Ok(())
+    });
+}
+
+#[test]
 fn a_conditional_record_is_stored_at_its_offset_or_not_at_all() {
     run(|address, topic| {
         let (mut first, mut second) = (ready(address, topic), ready(address, topic));

@@ -32,6 +32,7 @@ mod message;
 mod producer;
 mod record;
 mod remote;
+mod subscription;
 mod transaction;
 mod worker;
 
@@ -56,17 +57,4 @@ fn millis(duration: Duration) -> u64 {
         .as_nanos()
         .div_ceil(1_000_000)
         .min(i32::MAX as u128) as u64
-}
-
-fn owned_names(names: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
-    Vec::from_iter(names.into_iter().map(|name| name.as_ref().to_owned()))
-}
-
-fn check_subscription(group: &str, topics: &[String]) -> Result<(), crate::ClientError> {
-    if group.is_empty() || topics.is_empty() {
-        return Err(crate::ClientError::Usage(
-            "a subscription needs the name of a group and at least one topic".to_owned(),
-        ));
-    }
-    Ok(())
 }

@@ -80,8 +80,8 @@ impl TransactionalProducer {
     /// If this is cancelled, they may be added all the same. It can be repeated.
     ///
     /// # Errors
-    /// The consumer has lost its partitions, or the broker rejects them. Abort, and
-    /// [`rewind`](Consumer::rewind) the consumer.
+    /// A rebalance has taken away a partition of those messages, or the broker rejects the offsets. Abort,
+    /// and [`rewind`](Consumer::rewind) the consumer.
     pub async fn send_offsets(&self, consumer: &mut Consumer) -> Result<(), ClientError> {
         self.require_decided()?;
         let offsets = consumer.offsets_for_transaction().await;
@@ -90,7 +90,9 @@ impl TransactionalProducer {
             let offsets = offsets.inspect_err(|error| producer.spoil(error))?;
             producer.send_offsets(offsets).await
         };
-        self.remote.run(step).await
+        self.remote.run(step).await?;
+        consumer.offsets_were_sent();
+        Ok(())
     }
 
     /// Waits for all records, and commits them.

@@ -322,6 +322,10 @@ impl Consumer {
             let Some((leader, epoch)) = self.leader_of(at, now, metadata) else {
                 continue;
             };
+            if let Err(error) = self.check_topic_id(at, metadata) {
+                self.trouble_at(now, at, error);
+                continue;
+            }
             let broker = match self.partitions[at].source(now, may_use) {
                 Source::Leader => leader,
                 Source::Replica(broker) => broker,
@@ -348,6 +352,20 @@ impl Consumer {
         }
         let request = self.start(broker, true, members);
         Some(ConsumerRequest::Fetch { request, broker })
+    }
+
+    /// A position means nothing in a later topic of the same name.
+    fn check_topic_id(&mut self, at: usize, metadata: &MetadataCache) -> Result<(), ClientError> {
+        let partition = &mut self.partitions[at];
+        let id = metadata.topic(&partition.topic).map(|it| it.id);
+        match id.filter(|id| id.0 != [0; 16]) {
+            Some(id) if *partition.topic_id.get_or_insert(id) != id => ClientError::check(
+                &partition.subject(),
+                ErrorCode::OffsetOutOfRange.code(),
+                Some("the topic was deleted and created again"),
+            ),
+            _ => Ok(()),
+        }
     }
 
     fn leader_of(&mut self, at: usize, now: Now, metadata: &MetadataCache) -> Option<(i32, i32)> {

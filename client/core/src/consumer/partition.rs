@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use highwater_base::Now;
+use highwater_base::{Now, TopicId};
 
 use super::aborted::Aborted;
 use super::batches::{Unpacked, whole_batches};
@@ -47,6 +47,8 @@ pub(super) struct Partition {
     pub is_paused: bool,
     /// The leader epoch that the last fetch named.
     pub leader_epoch: i32,
+    /// The id of the topic in which its position counts, once that is known.
+    pub topic_id: Option<TopicId>,
     pub high_water_mark: Option<i64>,
     /// Another replica than the leader that it is read from.
     pub nearest: Option<Nearest>,
@@ -75,6 +77,7 @@ impl Partition {
             requested: false,
             is_paused: false,
             leader_epoch: -1,
+            topic_id: None,
             high_water_mark: None,
             nearest: None,
             retry_at_ns: 0,
@@ -153,6 +156,7 @@ impl Partition {
     pub fn go_on_at(&mut self, now: Now, spec: OffsetSpec, why: ClientError) {
         if self.chunks.is_empty() {
             self.stage = Stage::LookingUp(spec);
+            self.topic_id = None;
         }
         self.back_off(now, why);
     }

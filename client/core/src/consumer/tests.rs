@@ -152,6 +152,27 @@ fn a_topic_is_missing_only_once_a_broker_has_said_so() {
 }
 
 #[test]
+fn a_position_does_not_carry_over_to_a_later_topic_of_the_same_name() {
+    let mut story = Story::new(Start::Offset(10));
+    let with_id = |id| {
+        let mut metadata = answer("t", &[(1, 3)]);
+        metadata.topics[0].id = highwater_base::TopicId([id; 16]);
+        metadata
+    };
+    story.metadata.update(with_id(1));
+    let request = story.fetches(10);
+    story.answers(request, ErrorCode::UnknownTopicOrPartition, -1, &[]);
+
+    story.metadata.update(with_id(2));
+    story.now.monotonic_ns += 1_000_000_000;
+    assert!(story.poll_request().is_none());
+    assert_eq!(
+        story.consumer.poll().unwrap_err().code(),
+        Some(ErrorCode::OffsetOutOfRange)
+    );
+}
+
+#[test]
 fn an_election_ends_the_backoff() {
     let mut story = Story::new(Start::Offset(0));
     let request = story.fetches(0);

@@ -128,7 +128,6 @@ impl<R: Runtime> ConsumerHandle<R> {
         self.shared.core.borrow_mut().unassign(topic, partition);
     }
 
-    #[cfg(feature = "tokio")]
     pub(crate) fn is_assigned(&self, topic: &str, partition: i32) -> bool {
         self.shared
             .core

@@ -56,8 +56,8 @@ pub struct GroupConsumer<R: Runtime> {
     shared: Rc<Shared<R>>,
     fetcher: ConsumerHandle<R>,
     settings: GroupConsumerSettings,
-    /// Partitions whose records were returned, or that the caller moved in.
-    read: RefCell<BTreeSet<TopicPartition>>,
+    /// Partitions whose records were returned, or that the caller moved in, with the first such offset.
+    read: RefCell<BTreeMap<TopicPartition, i64>>,
     commit_at_ns: Cell<u64>,
     first_unfinished: FirstUnfinished,
 }
@@ -213,9 +213,9 @@ impl<R: Runtime> GroupConsumer<R> {
     pub(crate) fn take_fetched(&self) -> Result<Option<FetchedBatch>, ClientError> {
         let fetched = self.fetcher.poll_batch()?;
         if let Some(batch) = &fetched {
-            self.read
-                .borrow_mut()
-                .insert(TopicPartition::new(&batch.topic, batch.partition));
+            let at = TopicPartition::new(&batch.topic, batch.partition);
+            let first = || batch.records().next().map_or(0, |record| record.offset);
+            self.read.borrow_mut().entry(at).or_insert_with(first);
         }
         Ok(fetched)
     }
@@ -263,8 +263,11 @@ impl<R: Runtime> GroupConsumer<R> {
         if !partitions.is_empty() {
             let committed = self.look_up(partitions.iter().cloned().collect()).await?;
             for added in partitions {
-                let start = match committed.get(added) {
-                    Some(known) => Start::Offset(known.offset),
+                // After a rewind, looking the end up again would skip records.
+                let first_read = self.read.borrow().get(added).copied();
+                let start = match committed.get(added).map(|it| it.offset).or(first_read) {
+                    Some(offset) => Start::Offset(offset),
+                    None if self.fetcher.is_assigned(&added.topic, added.partition) => continue,
                     None => Start::At(self.settings.start),
                 };
                 self.fetcher.assign(&added.topic, added.partition, start);
@@ -302,21 +305,29 @@ impl<R: Runtime> GroupConsumer<R> {
     /// Goes on at another offset, in a partition that it works on.
     pub fn seek(&self, at: &TopicPartition, offset: i64) {
         if self.owns(at) {
-            self.read.borrow_mut().insert(at.clone());
+            self.read.borrow_mut().entry(at.clone()).or_insert(offset);
             self.fetcher
                 .assign(&at.topic, at.partition, Start::Offset(offset));
         }
     }
 
-    /// What is new to the group of where the caller is.
-    fn uncommitted(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
-        let (committed, read) = (self.shared.committed.borrow(), self.read.borrow());
-        let positions = self.positions().into_iter();
-        let new = positions
-            .filter(|(at, _)| read.contains(at))
-            .filter(|(at, offset)| committed.get(at) != Some(offset));
-        new.map(|(at, offset)| (at, CommittedOffset::at(offset)))
+    /// Where the caller is in the partitions that it has read.
+    fn reached(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
+        let read = self.read.borrow();
+        let positions = self
+            .positions()
+            .into_iter()
+            .filter(|(at, _)| read.contains_key(at));
+        positions
+            .map(|(at, offset)| (at, CommittedOffset::at(offset)))
             .collect()
+    }
+
+    /// What is new to the group of that.
+    fn uncommitted(&self) -> BTreeMap<TopicPartition, CommittedOffset> {
+        let (mut offsets, committed) = (self.reached(), self.shared.committed.borrow());
+        offsets.retain(|at, reached| committed.get(at) != Some(&reached.offset));
+        offsets
     }
 
     /// Commits everything that `poll` has returned.
@@ -343,10 +354,12 @@ impl<R: Runtime> GroupConsumer<R> {
     /// # Errors
     /// The consumer is no member now.
     pub fn offsets_for_transaction(&self) -> Result<OffsetCommit, ClientError> {
-        self.shared.membership.borrow().commit(self.uncommitted())
+        // The member does not learn what earlier transactions have committed, so it leaves nothing out.
+        self.shared.membership.borrow().commit(self.reached())
     }
 
-    /// Returns all partitions to their committed offsets, for example after an aborted transaction.
+    /// Returns each partition to its committed offset, or else to the first record that was read. Call it
+    /// after an aborted transaction.
     ///
     /// # Errors
     /// The offsets cannot be looked up; nothing has moved then.

@@ -162,9 +162,21 @@ impl<R: Runtime> ProducerHandle<R> {
         topic: &str,
         attempt: impl Fn() -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
+        let mut has_renewed = false;
         loop {
             let seen = self.shared.delivered.seen();
             match attempt() {
+                // The topic may have grown.
+                Err(ClientError::UnknownPartition { .. }) if !has_renewed => {
+                    has_renewed = true;
+                    // If this fails, the next attempt returns the first one's error.
+                    drop(
+                        self.shared
+                            .client
+                            .refresh(Some(vec![topic.to_owned()]))
+                            .await,
+                    );
+                }
                 Err(ClientError::UnknownTopic { .. }) => {
                     self.shared.client.topic_partitions(topic).await?;
                 }

@@ -56,7 +56,7 @@ pub struct SharedRecord {
 }
 
 /// What an acknowledgement needs of a [`SharedRecord`]. It can cross threads.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RecordLock {
     session: u64,
     partition: (TopicId, i32),
@@ -225,6 +225,12 @@ impl<R: Runtime> ShareConsumer<R> {
                     ClientError::from_code(topic, ErrorCode::InvalidRecordState.code(), None);
             }
         }
+    }
+
+    /// The records that have arrived since the last poll.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn unpolled_locks(&self) -> Vec<RecordLock> {
+        Vec::from_iter(self.0.state.borrow().records.iter().map(SharedRecord::lock))
     }
 
     /// Whether an acknowledgement has no response yet.

@@ -85,7 +85,8 @@ impl Consumer {
         self.handle.position(topic, partition)
     }
 
-    /// Whether every partition was read up to the end that its last response named.
+    /// Whether every partition was read up to the end that its last response named, or has ended with an
+    /// error of a poll.
     #[must_use]
     pub fn reached_end(&self) -> bool {
         self.handle.reached_end()

@@ -24,18 +24,23 @@ pub enum SendError {
     /// The topic is being looked up. Poll, and try again.
     #[error("the topic is being looked up; poll and try again")]
     NotReady,
-    /// The record or the look-up was rejected. The next attempt starts a new look-up.
+    /// The record or the look-up was rejected. A topic or a partition that is missing is looked up again,
+    /// so a later attempt succeeds once it exists.
     #[error(transparent)]
     Failed(ClientError),
 }
 
-impl From<ClientError> for SendError {
-    fn from(error: ClientError) -> SendError {
-        match error {
-            ClientError::BufferFull { .. } => SendError::Full,
-            other => SendError::Failed(other),
+fn rejected(client: &Client<Polled>, executor: &Executor, error: ClientError) -> SendError {
+    match &error {
+        ClientError::BufferFull { .. } => return SendError::Full,
+        ClientError::UnknownPartition { topic, .. } => {
+            // The topic may have grown.
+            let _entered = executor.enter();
+            client.refresh_in_background(vec![topic.clone()]);
         }
+        _ => {}
     }
+    SendError::Failed(error)
 }
 
 /// The result of one record.
@@ -174,7 +179,8 @@ impl Producer {
         value_bytes: usize,
     ) -> Result<Claim<'_>, SendError> {
         self.partitions(topic)?;
-        Ok(self.handle.claim(topic, record, value_bytes)?)
+        let claimed = self.handle.claim(topic, record, value_bytes);
+        claimed.map_err(|error| rejected(&self.client, &self.executor, error))
     }
 
     /// Copies a record into the next batch, and returns its token. The next poll sends it.
@@ -183,7 +189,8 @@ impl Producer {
     /// See [`SendError`].
     pub fn send(&mut self, topic: &str, record: &RecordToSend<'_>) -> Result<u64, SendError> {
         self.partitions(topic)?;
-        Ok(self.handle.try_send(topic, record)?)
+        let sent = self.handle.try_send(topic, record);
+        sent.map_err(|error| rejected(&self.client, &self.executor, error))
     }
 
     /// Stores the partition's next record only at `offset`, and each later one only directly after it.
@@ -200,7 +207,8 @@ impl Producer {
         offset: i64,
     ) -> Result<(), SendError> {
         self.partitions(topic)?;
-        Ok(self.handle.try_expect_offset(topic, partition, offset)?)
+        let expected = self.handle.try_expect_offset(topic, partition, offset);
+        expected.map_err(|error| rejected(&self.client, &self.executor, error))
     }
 
     /// Sends what is queued, reads the responses, and returns the new results. Each is returned once.

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::Consumer;
 use super::feeder::Source;
-use crate::async_api::{Client, check_subscription, millis, owned_names};
+use super::{Consumer, check_offset};
+use crate::async_api::subscription::{Subscription, checked_topics};
+use crate::async_api::{Client, millis};
 use crate::config::Config;
 use crate::consumer::Start;
 use crate::driver::{GroupConsumerSettings, GroupOptions, GroupProtocol, on_tokio};
@@ -104,8 +105,7 @@ impl ConsumerBuilder {
         group: &str,
         topics: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Result<Consumer, ClientError> {
-        let (mut config, topics) = (self.config, owned_names(topics));
-        check_subscription(group, &topics)?;
+        let (mut config, topics) = (self.config, checked_topics(group, topics)?);
         let Start::At(start) = self.start else {
             return Err(ClientError::Usage(
                 "a group cannot start at an offset; seek after the assignment instead".to_owned(),
@@ -123,7 +123,10 @@ impl ConsumerBuilder {
         Consumer::start(&self.client, async move |client| {
             let member =
                 on_tokio::GroupConsumer::subscribe_with(&client, settings, options, &topics);
-            Ok(Source::Group(Box::new(member)))
+            Ok(Source::Group(
+                Box::new(member),
+                Subscription { client, topics },
+            ))
         })
         .await
     }
@@ -155,6 +158,9 @@ impl ConsumerBuilder {
         partitions: Option<Vec<i32>>,
     ) -> Result<Consumer, ClientError> {
         let (config, start, topic) = (self.config, self.start, topic.to_owned());
+        if let Start::Offset(offset) = start {
+            check_offset(offset)?;
+        }
         Consumer::start(&self.client, async move |client| {
             let count = client.topic_partitions(&topic).await?;
             let partitions = partitions.unwrap_or_else(|| Vec::from_iter(0..count));
@@ -165,9 +171,24 @@ impl ConsumerBuilder {
                 &partitions,
                 start,
             );
-            Ok(Source::Assigned(
-                handle.await?.with_isolation(config.isolation),
-            ))
+            let handle = handle.await?.with_isolation(config.isolation);
+
+            // The caller relies on getting every record that is sent after this returns.
+            let deadline_ns = client.now().plus_ms(config.client.call_timeout_ms);
+            let is_placed = |partition: &i32| handle.position(&topic, *partition).is_some();
+            while start == Start::END && !partitions.iter().all(is_placed) {
+                if client.now().reached(deadline_ns) {
+                    // A position that cannot be looked up may have a final error too.
+                    handle.poll_batch()?;
+                    let (what, timeout_ms) =
+                        ("the look-up of the end", config.client.call_timeout_ms);
+                    return Err(handle
+                        .trouble()
+                        .unwrap_or(ClientError::Timeout { what, timeout_ms }));
+                }
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            Ok(Source::Assigned(handle))
         })
         .await
     }

@@ -15,6 +15,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::ClientError;
 use crate::async_api::message::Batch;
 use crate::async_api::remote::Steps;
+use crate::async_api::subscription::Subscription;
 use crate::consumer::{FetchedBatch, Start};
 use crate::driver::{Rebalance, on_tokio};
 use crate::group::TopicPartition;
@@ -28,7 +29,7 @@ const TICK: Duration = Duration::from_millis(100);
 const POLL_WAIT: Duration = Duration::from_millis(500);
 
 pub(super) enum Source {
-    Group(Box<on_tokio::GroupConsumer>),
+    Group(Box<on_tokio::GroupConsumer>, Subscription),
     Assigned(on_tokio::ConsumerHandle),
 }
 
@@ -64,7 +65,7 @@ pub(super) struct Feeder {
 impl Feeder {
     pub fn new(mut source: Source, news: mpsc::UnboundedSender<News>) -> Feeder {
         let handed = Rc::<RefCell<Vec<Arc<Batch>>>>::default();
-        if let Source::Group(member) = &mut source {
+        if let Source::Group(member, _) = &mut source {
             let handed = Rc::clone(&handed);
             member.hold_back_with(move |place| {
                 let handed = handed.borrow();
@@ -91,7 +92,7 @@ impl Feeder {
 
         drop(for_steps);
         match Rc::into_inner(feeder).map(|feeder| feeder.source) {
-            Some(Source::Group(member)) => member.close().await,
+            Some(Source::Group(member, _)) => member.close().await,
             _ => Ok(()),
         }
     }
@@ -102,7 +103,7 @@ impl Feeder {
             let mut batches = Vec::new();
             let failure = self.fetch(&mut batches).await.err();
 
-            if let Source::Group(member) = &self.source {
+            if let Source::Group(member, _) = &self.source {
                 let mut handed = self.handed.borrow_mut();
                 handed.retain(|batch| {
                     batch.first_unfinished().is_some() && member.owns(&batch.place)
@@ -114,7 +115,7 @@ impl Feeder {
     }
 
     async fn await_demand(&self, signals: &Signals) {
-        let Source::Group(member) = &self.source else {
+        let Source::Group(member, _) = &self.source else {
             return signals.demand.notified().await;
         };
         while tokio::time::timeout(TICK, signals.demand.notified())
@@ -141,7 +142,7 @@ impl Feeder {
             batches.push(Arc::new(Batch::copy_of(&fetched)));
             if batches.len() < BATCHES_MAX && bytes < BYTES_MAX {
                 next = match &self.source {
-                    Source::Group(member) => member.take_fetched()?,
+                    Source::Group(member, _) => member.take_fetched()?,
                     Source::Assigned(handle) => handle.poll_batch()?,
                 };
             }
@@ -152,7 +153,7 @@ impl Feeder {
     async fn first_batch(&self) -> Result<FetchedBatch, ClientError> {
         match &self.source {
             Source::Assigned(handle) => handle.next_batch().await,
-            Source::Group(member) => loop {
+            Source::Group(member, _) => loop {
                 let polled =
                     member.poll_batch(POLL_WAIT, async |change| self.announce(change).await);
                 if let Some(fetched) = polled.await? {
@@ -182,7 +183,7 @@ impl Feeder {
 
     pub fn member(&self) -> Result<&on_tokio::GroupConsumer, ClientError> {
         match &self.source {
-            Source::Group(member) => Ok(member),
+            Source::Group(member, _) => Ok(member),
             Source::Assigned(_) => Err(ClientError::Usage(
                 "the consumer has no group; build it with `subscribe`".to_owned(),
             )),
@@ -191,7 +192,7 @@ impl Feeder {
 
     fn require_assigned(&self, place: &TopicPartition) -> Result<(), ClientError> {
         let is_assigned = match &self.source {
-            Source::Group(member) => member.owns(place),
+            Source::Group(member, _) => member.owns(place),
             Source::Assigned(handle) => handle.is_assigned(&place.topic, place.partition),
         };
         if !is_assigned {
@@ -205,7 +206,7 @@ impl Feeder {
     pub fn seek(&self, place: TopicPartition, offset: i64) -> Result<(), ClientError> {
         self.require_assigned(&place)?;
         match &self.source {
-            Source::Group(member) => member.seek(&place, offset),
+            Source::Group(member, _) => member.seek(&place, offset),
             Source::Assigned(handle) => {
                 handle.assign(&place.topic, place.partition, Start::Offset(offset))
             }
@@ -227,8 +228,8 @@ impl Feeder {
     pub fn set_paused(&self, place: TopicPartition, is_paused: bool) -> Result<(), ClientError> {
         self.require_assigned(&place)?;
         match (&self.source, is_paused) {
-            (Source::Group(member), true) => member.pause(&place),
-            (Source::Group(member), false) => member.resume(&place),
+            (Source::Group(member, _), true) => member.pause(&place),
+            (Source::Group(member, _), false) => member.resume(&place),
             (Source::Assigned(handle), true) => handle.pause(&place.topic, place.partition),
             (Source::Assigned(handle), false) => handle.resume(&place.topic, place.partition),
         }
@@ -236,9 +237,9 @@ impl Feeder {
         Ok(())
     }
 
-    pub fn trouble(&self) -> Option<ClientError> {
+    pub async fn trouble(&self) -> Option<ClientError> {
         match &self.source {
-            Source::Group(member) => member.trouble(),
+            Source::Group(member, topics) => topics.trouble(member.trouble()).await,
             Source::Assigned(handle) => handle.trouble(),
         }
     }

@@ -27,6 +27,12 @@ pub(super) struct Inbox {
     current: Option<Message>,
     /// The application is reacting to a rebalance, which waits for that.
     rebalance: Option<oneshot::Sender<()>>,
+    /// The partitions that go with that rebalance.
+    leaving: BTreeSet<TopicPartition>,
+    /// The partitions with messages that the application has not committed or added to a transaction.
+    uncommitted: BTreeSet<TopicPartition>,
+    /// One of those was given up, so its next owner repeats the messages.
+    has_given_up_messages: bool,
 }
 
 impl Inbox {
@@ -40,6 +46,9 @@ impl Inbox {
             has_demanded: false,
             current: None,
             rebalance: None,
+            leaving: BTreeSet::new(),
+            uncommitted: BTreeSet::new(),
+            has_given_up_messages: false,
         }
     }
 
@@ -50,13 +59,32 @@ impl Inbox {
         }
     }
 
+    /// Whether a commit now would leave out messages that were returned.
+    pub fn has_given_up_messages(&self) -> bool {
+        self.has_given_up_messages
+    }
+
+    /// The application has dealt with all messages so far, by a commit or a rewind.
+    pub fn settle(&mut self) {
+        self.uncommitted.clear();
+        self.has_given_up_messages = false;
+    }
+
+    fn let_rebalance_go_on(&mut self) {
+        if self.rebalance.take().is_some() {
+            for place in std::mem::take(&mut self.leaving) {
+                self.has_given_up_messages |= self.uncommitted.remove(&place);
+            }
+        }
+    }
+
     /// `None` once the feeder has ended.
     pub fn poll_event(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Event, ClientError>>> {
         self.finish_current();
-        self.rebalance = None;
+        self.let_rebalance_go_on();
         self.signals.was_polled.store(true, Ordering::Relaxed);
 
         loop {
@@ -95,6 +123,9 @@ impl Inbox {
         if message.index + 1 == message.batch.len() {
             self.waiting.remove(at);
         }
+        if !self.uncommitted.contains(&message.batch.place) {
+            self.uncommitted.insert(message.batch.place.clone());
+        }
         self.current = Some(message.clone());
         Some(message)
     }
@@ -125,6 +156,10 @@ impl Inbox {
         self.waiting
             .retain(|message| !places.contains(&message.batch.place));
         self.paused.retain(|place| !places.contains(place));
+
+        if !matches!(change, Rebalance::Assigned(_)) {
+            self.leaving.clone_from(places);
+        }
 
         match change {
             Rebalance::Assigned(places) => Event::Assigned(places),

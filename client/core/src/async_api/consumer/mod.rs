@@ -106,16 +106,27 @@ impl Consumer {
     /// committed all the same.
     ///
     /// # Errors
-    /// The consumer has no group, or has lost its partitions, whose next owner then repeats the messages.
+    /// The consumer has no group. Or `NotMember`: it has given up a partition before its messages were
+    /// committed, so the next owner repeats them. The consumer goes on.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         self.inbox.finish_current();
-        let step = async |feeder: &mut Rc<Feeder>| feeder.member()?.commit().await;
-        self.remote.run(step).await
+        let is_incomplete = self.inbox.has_given_up_messages();
+        let step = async move |feeder: &mut Rc<Feeder>| {
+            let member = feeder.member()?;
+            member.commit().await?;
+            // Automatic commits include one before each revocation.
+            Ok((is_incomplete && !member.commits_by_itself()).then(|| member.not_member()))
+        };
+
+        let left_out = self.remote.run(step).await?;
+        self.inbox.settle();
+        left_out.map_or(Ok(()), Err)
     }
 
     pub(super) async fn offsets_for_transaction(&mut self) -> Result<OffsetCommit, ClientError> {
         self.inbox.finish_current();
-        let step = async |feeder: &mut Rc<Feeder>| {
+        let is_incomplete = self.inbox.has_given_up_messages();
+        let step = async move |feeder: &mut Rc<Feeder>| {
             let member = feeder.member()?;
             if member.commits_by_itself() {
                 return Err(ClientError::Usage(
@@ -124,34 +135,45 @@ impl Consumer {
                         .to_owned(),
                 ));
             }
+            if is_incomplete {
+                return Err(member.not_member());
+            }
             member.offsets_for_transaction()
         };
         self.remote.run(step).await
     }
 
+    /// A transaction has taken the result of [`Consumer::offsets_for_transaction`].
+    pub(super) fn offsets_were_sent(&mut self) {
+        self.inbox.settle();
+    }
+
     /// Goes on at `offset` in an assigned partition. If this is cancelled, it may still take effect.
     ///
     /// # Errors
-    /// The partition is not assigned to this consumer.
+    /// The partition is not assigned to this consumer, or the offset is negative.
     pub async fn seek(
         &mut self,
         topic: &str,
         partition: i32,
         offset: i64,
     ) -> Result<(), ClientError> {
+        check_offset(offset)?;
         let place = TopicPartition::new(topic, partition);
         let step = async move |feeder: &mut Rc<Feeder>| feeder.seek(place, offset);
         self.remote.run(step).await
     }
 
-    /// Returns all partitions to the group's committed offsets, as after an aborted transaction. If this is
-    /// cancelled, repeat it before the next message.
+    /// Returns each partition to its committed offset, or else to its first message, as after an aborted
+    /// transaction. If this is cancelled, repeat it before the next message.
     ///
     /// # Errors
     /// The consumer has no group, or the offsets cannot be looked up. Nothing has moved then.
     pub async fn rewind(&mut self) -> Result<(), ClientError> {
         let step = async |feeder: &mut Rc<Feeder>| feeder.rewind().await;
-        self.remote.run(step).await
+        self.remote.run(step).await?;
+        self.inbox.settle();
+        Ok(())
     }
 
     /// Returns no messages of a partition until it is resumed or assigned anew. If this is cancelled, it
@@ -182,9 +204,10 @@ impl Consumer {
         self.remote.run(step).await
     }
 
-    /// What delays messages at the moment and is being retried, such as a missing topic. Safe to cancel.
+    /// What delays messages at the moment and is being retried, such as a missing topic. It may ask a
+    /// broker. Safe to cancel.
     pub async fn trouble(&self) -> Option<ClientError> {
-        let step = async |feeder: &mut Rc<Feeder>| Ok(feeder.trouble());
+        let step = async |feeder: &mut Rc<Feeder>| Ok(feeder.trouble().await);
         self.remote.run(step).await.unwrap_or_else(Some)
     }
 
@@ -198,6 +221,15 @@ impl Consumer {
         drop(self.remote);
         self.closed.await.map_err(|_| ClientError::Ended)?
     }
+}
+
+fn check_offset(offset: i64) -> Result<(), ClientError> {
+    if offset < 0 {
+        return Err(ClientError::Usage(format!(
+            "the offset is {offset}; allowed is 0 or more"
+        )));
+    }
+    Ok(())
 }
 
 impl Stream for Consumer {

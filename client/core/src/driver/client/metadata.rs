@@ -7,7 +7,7 @@ use crate::error::{ClientError, ErrorKind};
 
 impl<R: Runtime> Client<R> {
     /// Requests metadata of these topics in the background, unless that is under way.
-    pub(in crate::driver) fn refresh_in_background(&self, topics: Vec<String>) {
+    pub(crate) fn refresh_in_background(&self, topics: Vec<String>) {
         let mut refreshing = self.inner.refreshing.borrow_mut();
         let topics: Vec<String> = topics
             .into_iter()

@@ -27,6 +27,12 @@ impl<R: Runtime> GroupConsumer<R> {
         Ok(())
     }
 
+    pub(crate) fn not_member(&self) -> ClientError {
+        ClientError::NotMember {
+            group: self.settings.group.group.clone(),
+        }
+    }
+
     pub(crate) fn commits_by_itself(&self) -> bool {
         self.settings.commit_interval_ms.is_some()
     }

@@ -1,37 +1,28 @@
 //! The worker of a queue.
 
+mod dispatcher;
+
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::ops::Deref;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use futures_core::Stream;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Client, Message, owned_names};
+use self::dispatcher::{Channels, Command, Dispatcher, Done, Fetched, Ticket};
+use super::subscription::{Subscription, checked_topics};
+use super::{Client, Message};
 use crate::ClientError;
 use crate::calls::Acknowledge;
-use crate::driver::{RecordLock, ShareSettings, SharedRecord, on_tokio};
+use crate::driver::{ShareSettings, SharedRecord, on_tokio};
 use crate::group::TopicPartition;
 
-/// Few enough that a worker with jobs of a second finishes them within the default lock of 30 seconds.
+/// Few, so that a slow worker does not keep jobs from idle ones.
 const PREFETCH: u32 = 16;
-/// A poll that finds nothing is simply repeated.
-const POLL_WAIT: Duration = Duration::from_secs(60);
-
-type Done = oneshot::Sender<Result<(), ClientError>>;
-type Fetched = Result<Vec<Job>, ClientError>;
-
-/// The client's thread takes each at once, except during a commit.
-#[derive(Debug)]
-enum Command {
-    Fetch,
-    Acknowledge(RecordLock, Acknowledge),
-    Commit(Done),
-    Close(Option<Done>),
-}
 
 /// The settings of a worker, from [`Client::worker`]. The group's settings on the broker decide where it
 /// starts, how long a lock lasts, and how often a job is delivered.
@@ -50,7 +41,8 @@ impl WorkerBuilder {
         }
     }
 
-    /// How many jobs one fetch from a broker locks. Their locks run while they wait. The default is 16.
+    /// How many jobs one fetch from each broker locks. The default is 16; use 1 for slow jobs. The locks of
+    /// waiting jobs are renewed as long as the application acknowledges or renews others.
     pub fn prefetch(mut self, jobs: u32) -> Self {
         self.prefetch = jobs;
         self
@@ -65,64 +57,38 @@ impl WorkerBuilder {
         group: &str,
         topics: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Result<Worker, ClientError> {
-        let topics = owned_names(topics);
-        super::check_subscription(group, &topics)?;
+        let topics = checked_topics(group, topics)?;
         let mut settings = ShareSettings::new(group);
         settings.max_records = i32::try_from(self.prefetch).unwrap_or(i32::MAX);
         settings.is_exact = true;
 
         let (commands, received) = mpsc::unbounded_channel();
         let (fetched, arriving) = mpsc::unbounded_channel();
-        let for_jobs = commands.clone();
+        let started = Arc::default();
+        let channels = Channels {
+            commands: received,
+            for_jobs: commands.clone(),
+            fetched,
+            started: Arc::clone(&started),
+        };
         // It exists first, so that a cancelled start closes it.
         let worker = Worker {
             commands,
             arriving,
             waiting: VecDeque::new(),
             has_demanded: false,
+            started,
         };
+
         let run = async move |client: on_tokio::Client| {
-            let consumer = on_tokio::ShareConsumer::subscribe(&client.sibling(), settings, &topics);
-            serve(consumer, (for_jobs, received), fetched).await;
+            let client = client.sibling();
+            let consumer = on_tokio::ShareConsumer::subscribe(&client, settings, &topics);
+            Dispatcher::new(consumer, Subscription { client, topics }, channels)
+                .run()
+                .await;
         };
         self.client.thread.begin(run).await?;
         Ok(worker)
-    }
-}
-
-async fn serve(
-    consumer: on_tokio::ShareConsumer,
-    (for_jobs, mut commands): (
-        mpsc::UnboundedSender<Command>,
-        mpsc::UnboundedReceiver<Command>,
-    ),
-    fetched: mpsc::UnboundedSender<Fetched>,
-) {
-    let mut wants_jobs = false;
-    let on_close = loop {
-        tokio::select! {
-            biased;
-            Some(command) = commands.recv() => match command {
-                Command::Fetch => wants_jobs = true,
-                Command::Acknowledge(lock, kind) => consumer.acknowledge_lock(&lock, kind),
-                Command::Commit(done) => drop(done.send(consumer.commit().await)),
-                Command::Close(done) => break done,
-            },
-            polled = consumer.poll(POLL_WAIT), if wants_jobs => {
-                if !polled.as_ref().is_ok_and(Vec::is_empty) {
-                    wants_jobs = false;
-                    let job = |record| Job::new(&record, for_jobs.clone());
-                    drop(fetched.send(polled.map(|records| records.into_iter().map(job).collect())));
-                }
-            }
-            // A poll sends the acknowledgements itself.
-            () = consumer.send_acknowledgements(), if !wants_jobs && consumer.is_acknowledging() => {}
-        }
-    };
-
-    let closed = consumer.close().await;
-    if let Some(done) = on_close {
-        drop(done.send(closed));
     }
 }
 
@@ -136,6 +102,7 @@ pub struct Worker {
     arriving: mpsc::UnboundedReceiver<Fetched>,
     waiting: VecDeque<Job>,
     has_demanded: bool,
+    started: Arc<AtomicU64>,
 }
 
 impl Worker {
@@ -156,6 +123,12 @@ impl Worker {
     /// An acknowledgement since the last commit has failed, so its job may be delivered again.
     pub async fn commit(&self) -> Result<(), ClientError> {
         self.request(Command::Commit).await
+    }
+
+    /// What delays jobs at the moment and is being retried, such as a missing topic. It may ask a broker.
+    /// Safe to cancel.
+    pub async fn trouble(&self) -> Option<ClientError> {
+        self.request(Command::Check).await.err()
     }
 
     /// Commits, and leaves the group. Safe to cancel: it goes on in the background.
@@ -197,7 +170,12 @@ impl Stream for Worker {
             self.has_demanded = false;
             self.waiting = fetched?.into();
         }
-        Poll::Ready(self.waiting.pop_front().map(Ok))
+
+        let job = self.waiting.pop_front();
+        if let Some(job) = &job {
+            self.started.store(job.ticket.number, Ordering::Relaxed);
+        }
+        Poll::Ready(job.map(Ok))
     }
 }
 
@@ -208,19 +186,19 @@ impl Stream for Worker {
 pub struct Job {
     message: Message,
     deliveries: u16,
-    lock: RecordLock,
+    ticket: Ticket,
     commands: mpsc::UnboundedSender<Command>,
     /// It is sent when the job is dropped.
     verdict: Acknowledge,
 }
 
 impl Job {
-    fn new(shared: &SharedRecord, commands: mpsc::UnboundedSender<Command>) -> Job {
+    fn new(shared: &SharedRecord, ticket: Ticket, commands: mpsc::UnboundedSender<Command>) -> Job {
         let place = TopicPartition::new(&shared.topic, shared.partition);
         Job {
             message: Message::copy_of(place, &shared.record),
             deliveries: shared.deliveries.unsigned_abs(),
-            lock: shared.lock(),
+            ticket,
             commands,
             verdict: Acknowledge::Release,
         }
@@ -228,7 +206,7 @@ impl Job {
 
     fn acknowledge(&self, kind: Acknowledge) {
         // A worker that has ended has released its jobs.
-        let _ = self.commands.send(Command::Acknowledge(self.lock, kind));
+        let _ = self.commands.send(Command::Acknowledge(self.ticket, kind));
     }
 
     /// How often the job was delivered, including this time.
