@@ -44,6 +44,7 @@ public final class AeronLoad {
         var archive = new Archive.Context()
             .archiveDirectoryName(data)
             .controlChannelEnabled(false)
+            .archiveClientContext(new AeronArchive.Context().controlResponseChannel("aeron:ipc"))
             .replicationChannel("aeron:udp?endpoint=127.0.0.1:0")
             .recordingEventsEnabled(false)
             .threadingMode(ArchiveThreadingMode.SHARED)

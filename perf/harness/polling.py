@@ -27,7 +27,7 @@ KEYS = ["responder_p50_ratio", "synced_p50_ratio", "synced_p99_ratio", "synced_r
 TOPIC = "ticks"
 P99_LIMIT_US = 5000
 # Records per second. The search ends after two in a row that miss the limit.
-RATES = [round(25_000 * 1.5**step, -3) for step in range(9)]
+RATES = [2000 * 2**step for step in range(9)]
 
 
 class Responder(Server):
@@ -46,7 +46,7 @@ def highwater(bench: Bench) -> Iterator[aeron.Load]:
 def highest_rate(name: str, load: aeron.Load) -> float:
     best, misses = 0.0, 0
     for rate in RATES:
-        p99_us = load("rate", int(rate))["p99_us"]
+        p99_us = load("rate", rate)["p99_us"]
         say(f"{name} at {rate:.0f}/s: p99 {p99_us:.0f} us")
         best, misses = (rate, 0) if p99_us < P99_LIMIT_US else (best, misses + 1)
         if misses == 2:
