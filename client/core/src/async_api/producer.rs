@@ -64,8 +64,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// The memory for batches that are not delivered: `buffer.memory`. The default is 64 MiB. Up to 1,024
-    /// further records wait in front of it.
+    /// The memory for batches that are not delivered: `buffer.memory`. The default is 64 MiB. Up to 2,048
+    /// further records, or about 2 MiB, wait in front of it.
     pub fn buffer_bytes(mut self, bytes: usize) -> Self {
         self.settings.buffer_bytes_max = bytes;
         self

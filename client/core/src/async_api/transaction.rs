@@ -66,8 +66,10 @@ impl TransactionalProducer {
         self.require_decided()?;
         let (topic, record) = (topic.to_owned(), record.into().0);
         let step = async move |producer: &mut on_tokio::TransactionalProducer| {
-            let headers = record.borrowed_headers();
-            if let Err(error) = producer.send(&topic, &record.borrowed(&headers)).await {
+            if let Err(error) = record
+                .lend(async |record| producer.send(&topic, record).await)
+                .await
+            {
                 producer.spoil(&error);
             }
         };

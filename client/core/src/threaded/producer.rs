@@ -1,18 +1,23 @@
 //! Records from any thread to a producer on the client's thread, and their fates back.
 
+mod queue;
+mod results;
+
+pub use results::DeliveryFuture;
+
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
 use std::time::Duration;
 
 use highwater_base::Timestamp;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
-use super::{Client, RECORDS_WAITING_MAX};
-use crate::driver::{Delivered, on_tokio, outcome_of};
+use self::queue::{Command, Queue, Records};
+use self::results::{Results, Runs};
+use super::Client;
+use crate::driver::on_tokio;
 use crate::error::ClientError;
 use crate::producer::ProducerSettings;
 use crate::record::RecordToSend;
@@ -34,44 +39,51 @@ pub struct OwnedRecord {
 
 type BorrowedHeader<'a> = (&'a str, Option<&'a [u8]>);
 
-impl OwnedRecord {
-    pub(crate) fn borrowed_headers(&self) -> Vec<BorrowedHeader<'_>> {
-        let headers = self.headers.iter();
-        Vec::from_iter(headers.map(|(name, value)| (name.as_str(), value.as_deref())))
-    }
+fn borrow_headers(headers: &[(String, Option<Vec<u8>>)]) -> Vec<BorrowedHeader<'_>> {
+    Vec::from_iter(
+        headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_deref())),
+    )
+}
 
-    /// `headers` are those of [`OwnedRecord::borrowed_headers`].
-    pub(crate) fn borrowed<'a>(&'a self, headers: &'a [BorrowedHeader<'a>]) -> RecordToSend<'a> {
-        RecordToSend {
+impl OwnedRecord {
+    /// Lends the record to `send`.
+    pub(crate) async fn lend<T>(&self, send: impl AsyncFnOnce(&RecordToSend<'_>) -> T) -> T {
+        send(&RecordToSend {
             key: self.key.as_deref(),
             value: self.value.as_deref(),
-            headers,
+            headers: &borrow_headers(&self.headers),
             timestamp: self.timestamp,
             partition: self.partition,
-        }
+        })
+        .await
     }
 }
 
-enum Command {
-    Send {
-        topic: String,
-        record: OwnedRecord,
-        fate: oneshot::Sender<Delivered>,
-    },
-    Flush(oneshot::Sender<()>),
-    Expect {
-        topic: String,
-        partition: i32,
-        offset: i64,
-        done: oneshot::Sender<Result<(), ClientError>>,
-    },
+/// No code that holds one of these locks can leave its value half changed.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// One end of the queue, which tells the other when it is dropped.
+#[derive(Debug)]
+struct End {
+    queue: Arc<Queue>,
+    on_drop: fn(&Queue),
+}
+
+impl Drop for End {
+    fn drop(&mut self) {
+        (self.on_drop)(&self.queue);
+    }
 }
 
 /// A producer. Clones share it. Records that one task sends one after the other keep their order;
 /// one whose topic is still being looked up holds up those behind it.
 #[derive(Clone, Debug)]
 pub struct Producer {
-    commands: mpsc::Sender<Command>,
+    sender: Arc<End>,
 }
 
 impl Producer {
@@ -93,11 +105,18 @@ impl Producer {
         settings: ProducerSettings,
         linger: Option<Duration>,
     ) -> Result<Producer, ClientError> {
-        let (commands, waiting) = mpsc::channel(RECORDS_WAITING_MAX);
-        client
-            .begin(async move |client| pump(choose(client), settings, linger, waiting).await)
-            .await?;
-        Ok(Producer { commands })
+        let queue = Arc::new(Queue::default());
+        let end = |on_drop| End {
+            queue: Arc::clone(&queue),
+            on_drop,
+        };
+        let (sender, receiver) = (Arc::new(end(Queue::close)), end(Queue::abandon));
+
+        let run = async move |client| {
+            pump(choose(client), settings, linger, &receiver.queue).await;
+        };
+        client.begin(run).await?;
+        Ok(Producer { sender })
     }
 
     /// Hands a record over, waiting for room. What comes back resolves when the record is delivered
@@ -110,15 +129,7 @@ impl Producer {
         topic: &str,
         record: OwnedRecord,
     ) -> Result<DeliveryFuture, ClientError> {
-        let (fate, delivered) = oneshot::channel();
-        let topic = topic.to_string();
-        self.command(Command::Send {
-            topic,
-            record,
-            fate,
-        })
-        .await?;
-        Ok(DeliveryFuture { delivered })
+        self.sender.queue.send(topic, record).await
     }
 
     /// Waits until everything sent before is delivered or failed.
@@ -127,7 +138,7 @@ impl Producer {
     /// The client has ended.
     pub async fn flush(&self) -> Result<(), ClientError> {
         let (done, flushed) = oneshot::channel();
-        self.command(Command::Flush(done)).await?;
+        self.sender.queue.command(Command::Flush(done)).await?;
         flushed.await.map_err(|_| ClientError::Ended)
     }
 
@@ -142,92 +153,83 @@ impl Producer {
         offset: i64,
     ) -> Result<(), ClientError> {
         let (done, result) = oneshot::channel();
-        self.command(Command::Expect {
-            topic: topic.to_owned(),
-            partition,
-            offset,
-            done,
-        })
-        .await?;
+        self.sender
+            .queue
+            .command(Command::Expect {
+                topic: topic.to_owned(),
+                partition,
+                offset,
+                done,
+            })
+            .await?;
         result.await.unwrap_or(Err(ClientError::Ended))
     }
-
-    async fn command(&self, command: Command) -> Result<(), ClientError> {
-        let sent = self.commands.send(command).await;
-        sent.map_err(|_| ClientError::Ended)
-    }
 }
-
-/// Resolves to partition and offset of a record, or to why it was not delivered.
-#[derive(Debug)]
-#[must_use = "a record is sent whether or not its delivery is awaited"]
-pub struct DeliveryFuture {
-    delivered: oneshot::Receiver<Delivered>,
-}
-
-impl Future for DeliveryFuture {
-    type Output = Delivered;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Delivered> {
-        let delivered = Pin::new(&mut self.delivered).poll(context);
-        delivered.map(|fate| fate.unwrap_or(Err(ClientError::Ended)))
-    }
-}
-
-/// Where the fate of each token's record is sent. Bounded like the producer's buffer: every entry
-/// is a record in it.
-type Fates = Rc<RefCell<BTreeMap<u64, oneshot::Sender<Delivered>>>>;
 
 async fn pump(
     client: on_tokio::Client,
     settings: ProducerSettings,
     linger: Option<Duration>,
-    mut waiting: mpsc::Receiver<Command>,
+    queue: &Queue,
 ) {
-    let fates = Fates::default();
-    let awaited = Rc::clone(&fates);
+    let runs = Rc::new(RefCell::new(Runs::default()));
+    let settled = Rc::clone(&runs);
     let mut producer = on_tokio::ProducerHandle::start(&client, settings, move |delivery| {
-        let mut fates = awaited.borrow_mut();
-        for (index, token) in delivery.tokens.iter().enumerate() {
-            if let Some(fate) = fates.remove(token) {
-                // A caller that dropped the future does not want to know.
-                let _ = fate.send(outcome_of(delivery, index));
-            }
-        }
+        settled.borrow_mut().settle(delivery)
     });
     if let Some(linger) = linger {
         producer = producer.with_linger(linger);
     }
-    while let Some(command) = waiting.recv().await {
-        match command {
-            Command::Send {
-                topic,
-                record,
-                fate,
-            } => match producer
-                .send(&topic, &record.borrowed(&record.borrowed_headers()))
-                .await
-            {
-                Ok(token) => {
-                    fates.borrow_mut().insert(token, fate);
+
+    let mut commands = Vec::new();
+    loop {
+        queue.take_all(&mut commands).await;
+        if commands.is_empty() {
+            return producer.flush().await;
+        }
+        for command in commands.drain(..) {
+            match command {
+                Command::Send(records, results) => {
+                    send(&producer, &records, Rc::new(results), &runs).await;
+                    queue.recycle(records);
                 }
-                Err(error) => {
-                    let _ = fate.send(Err(error));
+                Command::Expect {
+                    topic,
+                    partition,
+                    offset,
+                    done,
+                } => {
+                    let _ = done.send(producer.expect_offset(&topic, partition, offset).await);
                 }
-            },
-            Command::Expect {
-                topic,
-                partition,
-                offset,
-                done,
-            } => {
-                let _ = done.send(producer.expect_offset(&topic, partition, offset).await);
-            }
-            Command::Flush(done) => {
-                producer.flush().await;
-                let _ = done.send(());
+                Command::Flush(done) => {
+                    producer.flush().await;
+                    let _ = done.send(());
+                }
             }
         }
+        // Callers that keep the queue filled must not keep the sender from running.
+        tokio::task::yield_now().await;
     }
-    producer.flush().await;
+}
+
+async fn send(
+    producer: &on_tokio::ProducerHandle,
+    records: &Records,
+    results: Rc<Results>,
+    runs: &RefCell<Runs>,
+) {
+    for index in 0..records.len() {
+        let (topic, record, headers) = records.get(index);
+        let record = RecordToSend {
+            headers: &headers,
+            ..record
+        };
+        match producer.send(topic, &record).await {
+            Ok(token) => runs.borrow_mut().add(token, &results, index),
+            Err(error) => results
+                .set(index, Err(error))
+                .into_iter()
+                .for_each(Waker::wake),
+        }
+    }
 }
