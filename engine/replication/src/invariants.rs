@@ -13,7 +13,7 @@ impl Replicator {
     pub fn check_invariants(&self, store: &Store) {
         let local = &self.local;
         assert!(self.heard.is_empty(), "a turn leaves no event of the links");
-        for (partition, log) in &local.logs {
+        for (partition, log) in local.logs.iter() {
             assert_eq!(
                 local.partition_of(*log),
                 Some(*partition),

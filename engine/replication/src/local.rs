@@ -6,10 +6,11 @@ use crate::ControlPlane;
 use crate::Replicas;
 use crate::generations::Generations;
 use highwater_base::mutants::mutant;
-use highwater_base::{CoreId, LookupMap, NodeId};
+use highwater_base::{CoreId, NodeId};
 use highwater_consensus::{Incarnation, Message, Partition};
 use highwater_links::{Identity, Peer, Process};
 use highwater_membership::{Fence, Report};
+use highwater_peer::PartitionMap;
 use highwater_store::{LogId, StoreEvent};
 
 use crate::disputes::Disputes;
@@ -40,7 +41,7 @@ pub(crate) struct Local {
     /// This process in the cluster, once this core has applied its registration. Before that it has no
     /// replicas, for it does not know what they may promise.
     pub member: Option<Incarnation>,
-    pub logs: LookupMap<Partition, LogId>,
+    pub logs: PartitionMap<LogId>,
     /// By the number of the log.
     opened: Vec<Option<Opened>>,
     /// Cores of other nodes that are linked to this one.
@@ -93,7 +94,7 @@ impl Local {
             arriving: BTreeSet::new(),
             early_leads: EarlyLeads::default(),
             member: None,
-            logs: LookupMap::default(),
+            logs: PartitionMap::default(),
             opened: Vec::new(),
             peers: BTreeMap::new(),
             versions: BTreeMap::new(),

@@ -1,11 +1,11 @@
 //! One end of a connection between two nodes: which alias stands for which partition, in both directions.
 
-use highwater_base::{Epoch, LookupMap, Offset};
+use highwater_base::{Epoch, Offset};
 use highwater_consensus::{Ack, Lead, Message, Partition};
 
-use crate::FrameError;
 use crate::fields::{Fields, put, put_partition};
 use crate::frame::{Entries, FIRST_OFFSET, Frame};
+use crate::{FrameError, PartitionMap};
 
 pub(crate) const LEAD: u8 = 1;
 pub(crate) const ACKNOWLEDGEMENT: u8 = 2;
@@ -22,22 +22,23 @@ pub(crate) const AT_VERSION: u8 = 19;
 #[derive(Debug, Default)]
 pub struct Lane {
     /// What this node leads the other one in: the alias of each, and back.
-    aliases: LookupMap<Partition, u32>,
+    aliases: PartitionMap<u32>,
     led_here: Vec<Partition>,
     /// What the other node leads this one in, and in which epoch.
     led_there: Vec<(Partition, Epoch)>,
     /// The other way round, for what is answered.
-    answers: LookupMap<Partition, u32>,
+    answers: PartitionMap<u32>,
 }
 
 impl Lane {
     /// The alias under which this node leads the other one from now on.
     fn lead(&mut self, partition: Partition) -> u32 {
-        let next = self.led_here.len() as u32;
-        let alias = *self.aliases.entry(partition).or_insert(next);
-        if alias == next {
-            self.led_here.push(partition);
+        if let Some(alias) = self.aliases.get(&partition) {
+            return *alias;
         }
+        let alias = self.led_here.len() as u32;
+        self.aliases.insert(partition, alias);
+        self.led_here.push(partition);
         alias
     }
 
@@ -150,7 +151,7 @@ impl Lane {
         let known = self.led_there.len();
         match self.led_there.get_mut(alias as usize) {
             Some(led) if led.0 == partition => led.1 = epoch,
-            None if alias as usize == known && !self.answers.contains_key(&partition) => {
+            None if alias as usize == known && self.answers.get(&partition).is_none() => {
                 self.led_there.push((partition, epoch));
                 self.answers.insert(partition, alias);
             }

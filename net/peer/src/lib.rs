@@ -80,11 +80,13 @@ mod frame;
 mod generation;
 mod hello;
 mod lane;
+mod partition_map;
 
 pub use frame::{Entries, Entry, Frame};
 pub use generation::{GenerationEntry, GenerationStatus, PieceName, Refusal};
 pub use hello::{Hello, History, PROTOCOL, Stranger};
 pub use lane::Lane;
+pub use partition_map::PartitionMap;
 
 /// Bytes in front of the entries.
 pub const HEADER_BYTES: usize = 12;
