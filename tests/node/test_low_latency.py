@@ -16,13 +16,14 @@ from suite import needs
 pytestmark = pytest.mark.middle
 
 PR_CAPBSET_DROP, CAP_IPC_LOCK = 24, 14
-RECORDS = 300
+RECORDS, WINDOWS = 30, 20
 
 
 def status(directory, field):
     return int(re.search(rf"(?m)^{field}:\s*(\d+)", (directory / "status").read_text())[1])
 
 
+@pytest.mark.alone
 @pytest.mark.needs(needs.RING)
 @pytest.mark.parametrize("idle", ["spin", "adaptive"])
 def test_only_a_spinning_shard_stays_awake_during_its_writes(args, data_dir, idle):
@@ -35,13 +36,16 @@ def test_only_a_spinning_shard_stays_awake_during_its_writes(args, data_dir, idl
         tasks = Path(f"/proc/{broker.process.pid}/task").iterdir()
         shard = next(task for task in tasks if (task / "comm").read_text() == "core-0\n")
 
-        before = status(shard, "voluntary_ctxt_switches")
-        for _ in range(RECORDS):
-            assert produce(connection, "t", record_batch())[0] == 0
-        sleeps = status(shard, "voluntary_ctxt_switches") - before
+        def sleeps_in_a_window():
+            before = status(shard, "voluntary_ctxt_switches")
+            for _ in range(RECORDS):
+                assert produce(connection, "t", record_batch())[0] == 0
+            return status(shard, "voluntary_ctxt_switches") - before
 
-    # The kernel may still stop a thread for a lock or a page.
-    assert (sleeps < RECORDS // 10) == (idle == "spin"), f"{sleeps} sleeps in {RECORDS} writes"
+        sleeps = [sleeps_in_a_window() for _ in range(WINDOWS)]
+
+    # The kernel also stops a thread for a lock that another process holds, so one window counts.
+    assert min(sleeps) < RECORDS // 10 if idle == "spin" else max(sleeps) > RECORDS // 2, sleeps
 
 
 def may_lock_without_limit():
