@@ -4,6 +4,7 @@ import contextlib
 import dataclasses
 import signal
 from argparse import Namespace
+from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
 
@@ -18,12 +19,20 @@ HELP = """\
 Measures records of 1 KiB through the polling client. The server spins on one core, and the client
 on another. Against a server that only responds, its peer is librdkafka with linger.ms=0. With a
 sync per write, client and broker are compared with Aeron Archive, which uses shared memory.
+It also measures the steps of docs/tuning.md, for which it needs the right to lock memory.
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 
 examples:
   perf/run polling            three rounds: about six minutes
 """
-KEYS = ["responder_p50_ratio", "synced_p50_ratio", "synced_p99_ratio", "synced_rate_ratio"]
+# The steps of docs/tuning.md: a name, the load's program, and the broker's settings.
+STEPS = (
+    ("polling", client.OURS, ["idle=adaptive"]),
+    ("spin", client.OURS, ["idle=spin"]),
+    ("locked", client.OURS, ["idle=spin", "lock_memory=true"]),
+)
+KEYS = ["responder_p50_ratio", "synced_p50_ratio", "synced_p99_ratio", "synced_rate_ratio",
+        *(f"step_{name}_ratio" for name, *_ in STEPS)]
 TOPIC = "ticks"
 P99_LIMIT_US = 5000
 # Records per second. The search ends after two in a row that miss the limit.
@@ -87,8 +96,23 @@ def against_aeron(bench: Bench) -> list[Line]:
     return [judged(at_most, p50, 1.15), judged(at_most, p99, 0.7), judged(at_least, rate, 1)]
 
 
+def tuning_steps(bench: Bench) -> list[Line]:
+    """Each step against a stock node with librdkafka."""
+    samples: dict[str, list[float]] = defaultdict(list)
+    for _ in range(bench.rounds):
+        for name, program, settings in (("stock", client.RDKAFKA, ["idle=adaptive"]), *STEPS):
+            with bench.start_broker(settings=settings) as node:
+                bench.create_topic(node, TOPIC)
+                figures = client.run(bench, program, "ping", node.address, TOPIC, bench.seconds)[0]
+                samples[name].append(figures["p50_us"])
+
+    stock = samples["stock"]
+    return [Line(f"step_{name}_ratio", f"tuning step {name}, p50, against stock", "us", stock,
+                 samples[name], median(samples[name]) / median(stock)) for name, *_ in STEPS]
+
+
 def measure(bench: Bench, _options: Namespace) -> list[Line]:
     client.build_loads()
     aeron.install()
     bench.serve_where_the_disk_interrupts()
-    return [against_responder(bench), *against_aeron(bench)]
+    return [against_responder(bench), *against_aeron(bench), *tuning_steps(bench)]
