@@ -1,6 +1,6 @@
 """`idle=spin` and `lock_memory`."""
 
-import ctypes
+import functools
 import re
 import resource
 from pathlib import Path
@@ -11,11 +11,11 @@ from kit.checks import running
 from kit.highwater import refused_start
 from kit.kafka import create_topic, produce
 from kit.records import record_batch
+from node import locked_memory
 from suite import needs
 
 pytestmark = pytest.mark.middle
 
-PR_CAPBSET_DROP, CAP_IPC_LOCK = 24, 14
 RECORDS, WINDOWS = 30, 20
 
 
@@ -51,7 +51,8 @@ def test_only_a_spinning_shard_stays_awake_during_its_writes(args, data_dir, idl
 def may_lock_without_limit():
     capabilities = re.search(r"CapEff:\s*(\w+)", Path("/proc/self/status").read_text())[1]
     is_initial_namespace = "4294967295" in Path("/proc/self/uid_map").read_text()
-    has_capability = is_initial_namespace and int(capabilities, 16) >> CAP_IPC_LOCK & 1
+    is_listed = int(capabilities, 16) >> locked_memory.CAP_IPC_LOCK & 1
+    has_capability = is_initial_namespace and is_listed
     return has_capability or resource.getrlimit(resource.RLIMIT_MEMLOCK)[1] < 0
 
 
@@ -77,12 +78,7 @@ def test_locked_memory_is_what_the_node_has_used(args, data_dir):
 
 
 def test_a_limit_of_locked_memory_stops_the_start(args, data_dir):
-    hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)[1] % 2**64
-
-    def restrict():
-        # It would be enough for the start, but not for what a node may allocate later.
-        resource.setrlimit(resource.RLIMIT_MEMLOCK, (min(hard, 1 << 30),) * 2)
-        ctypes.CDLL(None).prctl(PR_CAPBSET_DROP, ctypes.c_ulong(CAP_IPC_LOCK), 0, 0, 0)
-
+    # It would be enough for the start, but not for what a node may allocate later.
+    restrict = functools.partial(locked_memory.limit_to, 1 << 30)
     refused_start(args.binary, data_dir, "lock_memory is true", "ulimit -l unlimited",
                   sets=["lock_memory=true"], before=restrict)

@@ -5,7 +5,6 @@ it leaves the data directory as it was.
 """
 
 import contextlib
-import ctypes
 import functools
 import hashlib
 import json
@@ -26,12 +25,12 @@ from kit.kafka import create_topic, produce
 from kit.records import record_batch
 from kit.refused_calls import refuse_io_uring
 from kit.server import Server
+from node import locked_memory
 from suite import needs
 
 pytestmark = pytest.mark.middle
 
 SERVES_S = 20
-PR_CAPBSET_DROP, CAP_IPC_LOCK = 24, 14
 
 
 def node(args, data_dir, stderr, **options):
@@ -217,13 +216,10 @@ def test_a_node_and_client_commands_work_where_io_uring_is_refused(args, data_di
 
 def test_a_node_starts_with_little_locked_memory_and_in_any_cpuset(args, data_dir):
     def restrict(locked_bytes):
-        resource.setrlimit(resource.RLIMIT_MEMLOCK, (locked_bytes, locked_bytes))
+        locked_memory.limit_to(locked_bytes)
         os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
-        # Root's capability would lift the limit.
-        ctypes.CDLL(None).prctl(PR_CAPBSET_DROP, ctypes.c_ulong(CAP_IPC_LOCK), 0, 0, 0)
 
-    hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)[1] % 2**64
-    for cores, locked_bytes in ((1, 64 << 10), (24, min(8 << 20, hard)), (4, 0)):
+    for cores, locked_bytes in ((1, 64 << 10), (24, 8 << 20), (4, 0)):
         before = functools.partial(restrict, locked_bytes)
         sets = ["tail_cache_mb=16", "pin_cores=true"]
         with running(args, data_dir, cores=cores, sets=sets, before=before) as broker:
