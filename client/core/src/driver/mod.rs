@@ -44,6 +44,7 @@ pub use on_monoio::{
 };
 #[cfg(feature = "polling")]
 pub use producer::claim::Claim;
+pub(crate) use runtime::on_thread;
 pub use runtime::{Reader, Runtime, Transfer, Writer};
 pub use share::{ShareSettings, SharedRecord};
 pub use transactional::TransactionSettings;

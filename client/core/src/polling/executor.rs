@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use super::sockets::{Sockets, Stream};
-use crate::driver::{Runtime, unless};
+use crate::driver::{Runtime, on_thread, unless};
 
 /// Tasks that wake each other get so many passes, and then wait for the next turn.
 const PASSES_MAX: usize = 16;
@@ -169,15 +169,10 @@ impl Runtime for Polled {
 
         // The system's resolver blocks.
         let name = address.to_owned();
-        let thread = std::thread::Builder::new()
-            .name("resolver".into())
-            .spawn(move || name.to_socket_addrs().map(Vec::from_iter))?;
-        while !thread.is_finished() {
-            Polled::sleep(Duration::from_millis(1)).await;
-        }
-        thread
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        on_thread::<Polled, _>("resolver", move || {
+            name.to_socket_addrs().map(Vec::from_iter)
+        })
+        .await?
     }
 
     async fn connect(address: SocketAddr) -> io::Result<(Stream, Stream)> {

@@ -11,7 +11,7 @@ use crate::ClientError;
 use crate::calls::{AnswerError, Call, SaslAuthenticate, SaslHandshake};
 use crate::connection::{Connection, RequestHead};
 use crate::driver::signal::unless;
-use crate::driver::{Reader, Runtime, Writer};
+use crate::driver::{Reader, Runtime, Writer, on_thread};
 use crate::error::NO_CREDENTIALS;
 use crate::security::{ClientTls, Login, Sasl, Session};
 
@@ -134,17 +134,10 @@ impl Link {
             reason: format!("{NO_CREDENTIALS}: {why}"),
         };
         let (host, sasl) = (host_of(&self.address).to_owned(), sasl.clone());
-        let thread = std::thread::Builder::new()
-            .name("login".into())
-            .spawn(move || Login::begin_fresh(&host, &sasl))
-            .map_err(|error| unavailable(error.to_string()))?;
-        // Not every runtime can be woken from another thread. The KDC and the issuer have timeouts.
-        while !thread.is_finished() {
-            R::sleep(Duration::from_millis(1)).await;
-        }
-        thread
-            .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        // The KDC and the issuer have timeouts.
+        on_thread::<R, _>("login", move || Login::begin_fresh(&host, &sasl))
+            .await
+            .map_err(|error| unavailable(error.to_string()))?
             .map_err(unavailable)
     }
 

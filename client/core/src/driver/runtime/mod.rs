@@ -104,6 +104,20 @@ fn timer(duration: Duration) -> io::Result<std::os::fd::OwnedFd> {
     Ok(timer)
 }
 
+/// Runs blocking work on a thread of its own. It polls, because not every runtime can be woken from there.
+pub(crate) async fn on_thread<R: Runtime, T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let thread = std::thread::Builder::new().name(name.into()).spawn(work)?;
+    while !thread.is_finished() {
+        R::sleep(Duration::from_millis(1)).await;
+    }
+    Ok(thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+}
+
 /// The receiving direction of a stream.
 pub trait Reader: 'static {
     /// Reads what there is into the front of `buffer`: at least a byte, or 0 at the end.
