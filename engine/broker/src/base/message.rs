@@ -35,6 +35,8 @@ pub enum Message {
     MetadataApplied { upto: Offset },
     /// From this same core: the next logs may follow a batch of the metadata log.
     MetadataSlice,
+    /// From core 0 to itself: a wide change may take its next step towards the metadata log.
+    ProposalSlice,
     /// To core 0: change the metadata.
     Change { ticket: u64, change: Box<Change> },
     /// From core 0: what came of it.

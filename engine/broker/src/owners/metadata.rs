@@ -17,6 +17,7 @@ mod forwarding;
 pub mod log;
 pub mod objects;
 mod producer_ids;
+mod proposal;
 pub mod screening;
 mod shared_settings;
 pub mod snapshots;

@@ -17,11 +17,11 @@ pub struct BatchEncoder {
 
 impl BatchEncoder {
     pub fn push(&mut self, record: &MetadataRecord, timestamp: Timestamp) {
-        let archive = rkyv::to_bytes::<rkyv::rancor::Error>(record)
-            .expect("serialising into memory cannot fail");
         self.value.clear();
-        self.value.push(VALUE_VERSION);
-        self.value.extend_from_slice(&archive);
+        rkyv::api::high::to_bytes_in::<_, rkyv::rancor::Error>(record, &mut self.value)
+            .expect("serialising into memory cannot fail");
+        // The archive is aligned from its own first byte, so the version is added afterwards.
+        self.value.insert(0, VALUE_VERSION);
         self.builder.append(timestamp, None, Some(&self.value), &[]);
     }
 

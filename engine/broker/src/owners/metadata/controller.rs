@@ -18,6 +18,7 @@ use highwater_store::AppendError;
 use super::admin;
 use super::forwarding::{Forwarding, OUTCOME_UNKNOWN, respond};
 use super::log::{MetadataLog, RETRY_MS};
+use super::proposal::{Proposal, is_wide};
 use super::snapshots::Snapshots;
 use crate::base::log_facts::Tenant;
 use crate::base::quarantine::Entry;
@@ -34,6 +35,7 @@ const PROPAGATION_MS: u64 = 250;
 /// How long preferred elections wait for leaders to reorder their voters, and how many may.
 const REORDERING_MS: u64 = 2000;
 const ELECTIONS_WAITING_MAX: usize = 64;
+const DEPOSED: &str = "another node is the controller now";
 
 /// See the module.
 #[derive(Debug)]
@@ -47,6 +49,8 @@ pub struct NodeMetadata {
     pub(crate) balancing: Option<Box<Balancing>>,
     /// The end of the change in flight in the log, and when its response stops waiting for other nodes.
     in_flight: Option<(Offset, Option<u64>)>,
+    /// The change in flight, while it is on its way to the log.
+    proposal: Option<Proposal>,
     /// Records that no client waits for: registrations, elections and restored topics.
     queued: VecDeque<MetadataRecord>,
     retry_at_ns: Option<u64>,
@@ -80,6 +84,7 @@ impl NodeMetadata {
             balancing: None,
             publisher: Publisher::default(),
             in_flight: None,
+            proposal: None,
             queued: VecDeque::new(),
             retry_at_ns: None,
             takeover: Vec::new(),
@@ -200,6 +205,11 @@ impl NodeMetadata {
     }
 
     pub(crate) fn deadline_ns(&self) -> Option<u64> {
+        // All other work waits for the proposal, whose slice is under way.
+        if self.proposal.is_some() {
+            return None;
+        }
+
         let deadlines = [
             self.retry_at_ns,
             self.in_flight.and_then(|(_, at_ns)| at_ns),
@@ -222,6 +232,13 @@ impl NodeMetadata {
     /// Appends what is queued, responds to the change in flight, and decides the next ones.
     pub(crate) fn end_turn(&mut self, cx: &mut Context<'_>) {
         self.log.end_turn();
+        if self.proposal.is_some() {
+            self.advance_proposal(cx);
+            if self.proposal.is_some() {
+                return;
+            }
+        }
+
         while let Some((_, origin, change)) = self.elections.pop_front_if(|(at_ns, _, it)| {
             cx.now.reached(*at_ns) || !admin::awaits_reordering(cx.core, it)
         }) {
@@ -243,16 +260,15 @@ impl NodeMetadata {
             match self.controller.step(&cx.core.image) {
                 Step::Idle => break,
                 Step::Answer(origin, outcome) => self.respond(cx, origin, outcome),
-                Step::Log(_) if !cx.core.may_append(self.log.id) => {
-                    self.fail(cx, "another node is the controller now");
+                Step::Log(_) if !cx.core.may_append(self.log.id) => self.fail(cx, DEPOSED),
+                Step::Log(records) if queued.is_ok() && is_wide(cx.core, &records) => {
+                    self.proposal = Some(Proposal::new(cx, self.log.applied_here(), records));
+                    return;
                 }
-                Step::Log(records) => match queued.and_then(|()| self.log.append(cx, &records)) {
-                    Ok(end) => assert!(self.in_flight.replace((end, None)).is_none()),
-                    Err(error) => self.fail(
-                        cx,
-                        &format!("the metadata log rejected the change: {error}"),
-                    ),
-                },
+                Step::Log(records) => {
+                    let appended = queued.and_then(|()| self.log.append(cx, &records));
+                    self.await_commit(cx, appended);
+                }
             }
         }
         if cx.core.stop.is_active() && cx.core.may_append(self.log.id) {
@@ -266,6 +282,40 @@ impl NodeMetadata {
         match balancing::is_active(cx.core) {
             true => self.balance(cx),
             false => self.balancing = None,
+        }
+    }
+
+    /// The proposal may take its next step at the end of this turn.
+    pub(crate) fn resume_proposal(&mut self) {
+        if let Some(proposal) = &mut self.proposal {
+            proposal.is_due = true;
+        }
+    }
+
+    #[cold]
+    fn advance_proposal(&mut self, cx: &mut Context<'_>) {
+        let Some(mut proposal) = self.proposal.take() else {
+            return;
+        };
+
+        let leads = is_controller(cx.core) && cx.core.may_append(self.log.id);
+        if !leads || cx.core.store.log_end(self.log.id) != proposal.at {
+            self.fail(cx, DEPOSED);
+        } else if let Some(batch) = proposal.advance(cx) {
+            let appended = cx.core.append(cx.now, self.log.id, &batch);
+            self.await_commit(cx, appended.map(|it| it.next_offset));
+        } else {
+            self.proposal = Some(proposal);
+        }
+    }
+
+    fn await_commit(&mut self, cx: &mut Context<'_>, appended: Result<Offset, AppendError>) {
+        match appended {
+            Ok(end) => assert!(self.in_flight.replace((end, None)).is_none()),
+            Err(error) => self.fail(
+                cx,
+                &format!("the metadata log rejected the change: {error}"),
+            ),
         }
     }
 

@@ -27,6 +27,7 @@ impl Shard {
         match message {
             Message::Metadata(batch) => self.owners.metadata.receive(batch),
             Message::MetadataSlice => self.step_backlog(now, out),
+            Message::ProposalSlice => self.owners.metadata.node().resume_proposal(),
             Message::MetadataApplied { upto } => {
                 let (owners, mut cx) = self.split(now, out);
                 owners.metadata.node().applied_by(&mut cx, from, upto);

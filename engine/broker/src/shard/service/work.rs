@@ -21,6 +21,7 @@ pub(super) fn of_message(message: &Message) -> Work {
         Message::Fetch(_) => Work::Request(ApiKey::Fetch as i16),
         Message::Metadata(_)
         | Message::MetadataSlice
+        | Message::ProposalSlice
         | Message::MetadataApplied { .. }
         | Message::Change { .. }
         | Message::ChangeDone { .. } => Work::Metadata,
