@@ -3,5 +3,7 @@
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     highwater_tiering::fuzzing::decode_all(bytes);
-    let _ = highwater_objects::parse_keys(&String::from_utf8_lossy(bytes));
+    let text = String::from_utf8_lossy(bytes);
+    let _ = highwater_objects::parse_keys(&text);
+    let _ = highwater_objects::parse_azure_keys(&text);
 });

@@ -22,6 +22,12 @@ pub(crate) fn open(config: &NodeConfig) -> Result<Objects, String> {
         endpoint: config.tier_endpoint.clone(),
         region: config.tier_region.clone(),
         credentials: config.tier_credentials.clone(),
+        addressing: config.tier_addressing.clone(),
+        proxy: config.tier_proxy.clone(),
+        checksum: config.tier_checksum.clone(),
+        kms_key: config.tier_kms_key.clone(),
+        storage_class: config.tier_storage_class.clone(),
+        upload_bytes_per_second: config.tier_upload_bytes_per_second,
     };
     open_at(location, &config.tier_ca_file)
 }
@@ -38,6 +44,9 @@ pub(crate) fn open_named(config: &NodeConfig, name: &str) -> Result<Objects, Boo
             .unwrap_or(&config.tier_region)
             .clone(),
         credentials: get("tier_credentials"),
+        addressing: get("tier_addressing"),
+        proxy: get("tier_proxy"),
+        ..Location::default()
     };
     open_at(location, &get("tier_ca_file"))
         .map_err(|why| BootError(format!("[bucket.{name}]: {why}")))

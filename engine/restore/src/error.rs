@@ -8,17 +8,11 @@ use highwater_tiering::TierError;
 
 /// The pause doubles from 50 ms, so these span about 13 s.
 const RETRIES_MAX: u32 = 8;
-/// The error of S3 for an object that a lifecycle rule has archived.
-const ARCHIVED: &str = "InvalidObjectState";
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error(transparent)]
-    Bucket(TierError),
-    #[error(
-        "the store has archived an object; bring it back to a storage class that can be read: {0}"
-    )]
-    Archived(String),
+    Bucket(#[from] TierError),
     #[error("the batch at offset {offset} cannot be read: {why}")]
     Batch { offset: i64, why: String },
     /// A check has failed.
@@ -30,23 +24,14 @@ pub enum RestoreError {
     Other(String),
 }
 
-impl From<TierError> for RestoreError {
-    fn from(error: TierError) -> RestoreError {
-        match error {
-            TierError::Unavailable(why) if why.contains(ARCHIVED) => RestoreError::Archived(why),
-            other => RestoreError::Bucket(other),
-        }
-    }
-}
-
 impl RestoreError {
     /// Whether one object is unusable, which says nothing about the others.
     pub(crate) fn is_loss(&self) -> bool {
         matches!(
             self,
-            RestoreError::Bucket(TierError::Missing(_) | TierError::Corrupt { .. })
-                | RestoreError::Archived(_)
-                | RestoreError::Batch { .. }
+            RestoreError::Bucket(
+                TierError::Missing(_) | TierError::Corrupt { .. } | TierError::Archived(_)
+            ) | RestoreError::Batch { .. }
         )
     }
 
@@ -58,10 +43,9 @@ impl RestoreError {
             RestoreError::Client(it) => {
                 it.kind() == ErrorKind::Retriable || matches!(it, ClientError::UnknownTopic { .. })
             }
-            RestoreError::Archived(_)
-            | RestoreError::Batch { .. }
-            | RestoreError::Rejected(_)
-            | RestoreError::Other(_) => false,
+            RestoreError::Batch { .. } | RestoreError::Rejected(_) | RestoreError::Other(_) => {
+                false
+            }
         }
     }
 }

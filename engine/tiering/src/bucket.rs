@@ -14,7 +14,7 @@ use crate::format::Flaw;
 const DELETIONS_IN_FLIGHT_MAX: usize = 8;
 /// Bytes may be corrupted on their way, so an object counts as corrupt only after this many reads.
 const READ_ATTEMPTS: usize = 3;
-const PROBE_KEY: &str = "probe";
+pub const PROBE_KEY: &str = "probe";
 
 /// Why a request or a job has failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +26,9 @@ pub enum TierError {
     Missing(String),
     #[error("object {key} is corrupt: {why}")]
     Corrupt { key: String, why: &'static str },
+    /// The object is intact, so nothing may treat it as lost.
+    #[error("the store has archived object {0}; bring it back to a storage class that can be read")]
+    Archived(String),
     #[error("object {0} has a newer format; update this node")]
     Newer(String),
     #[error("another writer has created object {0}")]
@@ -61,8 +64,8 @@ pub enum TierError {
     )]
     Fenced(u32),
     #[error(
-        "the object store ignores If-None-Match, so it cannot fence a former leader; use one that supports \
-         conditional writes"
+        "the object store ignores conditions such as If-None-Match, so it cannot fence a former leader; \
+         use one that supports conditional writes"
     )]
     Unconditional,
 }
@@ -75,6 +78,20 @@ impl TierError {
             TierError::Missing(_) | TierError::Corrupt { .. } | TierError::Newer(_)
         )
     }
+
+    /// Whether one object stays unreadable until an operator acts.
+    pub fn is_unreadable(&self) -> bool {
+        self.is_loss() || matches!(self, TierError::Archived(_))
+    }
+}
+
+/// The names that a listing has to return. It may return more.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Names {
+    All,
+    /// So many, in the order of their bytes.
+    First(usize),
+    After(String),
 }
 
 /// What to do with a key.
@@ -85,7 +102,7 @@ pub enum Operation {
     /// Writes these parts as one object, atomically and durably, unless the key exists.
     Create(Vec<SharedSlice>),
     /// Lists the keys below `KEY/`, without that prefix and in any order.
-    List,
+    List(Names),
     /// Succeeds for a missing object too.
     Delete,
     /// Removes what no listing of `KEY/` shows, such as the temporary files in a directory.
@@ -98,13 +115,19 @@ pub struct Reply {
     pub bytes: Vec<u8>,
     pub names: Vec<String>,
 }
-/// A strongly consistent object store. It repeats no request.
+
+/// A strongly consistent object store. An abandoned attempt at a write may land later.
 pub trait Bucket {
     fn request(
         &self,
         key: String,
         operation: Operation,
     ) -> LocalBoxFuture<'_, Result<Reply, TierError>>;
+
+    /// Whether deleted keys may still slow a listing down, as the delete markers of a versioned bucket do.
+    fn keeps_deleted_keys(&self) -> bool {
+        false
+    }
 
     /// Another bucket of the node, by its position among those that the node's file names.
     fn other(&self, _index: usize) -> Option<&dyn Bucket> {
@@ -164,10 +187,12 @@ impl dyn Bucket + '_ {
     }
 
     pub async fn list(&self, directory: &str) -> Result<Vec<String>, TierError> {
-        Ok(self
-            .request(directory.to_owned(), Operation::List)
-            .await?
-            .names)
+        self.list_some(directory, Names::All).await
+    }
+
+    pub async fn list_some(&self, directory: &str, names: Names) -> Result<Vec<String>, TierError> {
+        let listing = self.request(directory.to_owned(), Operation::List(names));
+        Ok(listing.await?.names)
     }
 
     pub async fn delete(&self, keys: Vec<String>) -> Result<(), TierError> {
@@ -215,12 +240,17 @@ impl MemoryBucket {
                     _ = it.insert(Vec::from_iter(parts.iter().map(SharedSlice::bytes)).concat())
                 }
             },
-            Operation::List => {
+            Operation::List(names) => {
                 let prefix = key + "/";
                 let later = objects.range(prefix.clone()..);
                 reply.names.extend(
                     later.map_while(|(key, _)| Some(key.strip_prefix(&prefix)?.to_owned())),
                 );
+                match names {
+                    Names::All => {}
+                    Names::First(count) => reply.names.truncate(count),
+                    Names::After(last) => reply.names.retain(|name| *name > last),
+                }
             }
             Operation::Delete => _ = objects.remove(&key),
             Operation::Tidy => {}

@@ -65,7 +65,7 @@ async fn prune(bucket: &dyn Bucket, horizon_ms: Timestamp) -> Result<(), TierErr
                 return bucket.delete(old.collect()).await;
             }
             // A corrupt catalog has no time, so the next one decides.
-            Err(error) if error.is_loss() => {}
+            Err(error) if error.is_unreadable() => {}
             other => return other.map(drop),
         }
     }

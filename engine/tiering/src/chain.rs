@@ -3,13 +3,18 @@
 //! Of two writers only one can create a number. Old numbers are deleted, though, so a stale writer can
 //! create one again. A version therefore counts only when a later listing shows that it is the newest.
 
+mod listing;
+
 use highwater_base::Timestamp;
 use highwater_base::mutants::mutant;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use self::listing::{LOOK_BACK, last_sequences, signpost};
 use crate::bucket::{Bucket, TierError};
 use crate::format::{Flaw, require, seal_as, unseal_extended};
+
+pub use self::listing::sequences;
 
 /// The random id under which a cluster writes. Unlike the cluster id, no configuration can repeat it.
 pub type Owner = [u8; 16];
@@ -49,19 +54,6 @@ pub(crate) fn key(directory: &str, sequence: u64) -> String {
     format!("{directory}/{sequence:020}")
 }
 
-/// The sequences in a directory, ascending.
-pub async fn sequences(bucket: &dyn Bucket, directory: &str) -> Result<Vec<u64>, TierError> {
-    let mut all = Vec::from_iter(
-        bucket
-            .list(directory)
-            .await?
-            .iter()
-            .flat_map(|it| it.parse::<u64>()),
-    );
-    all.sort_unstable();
-    Ok(all)
-}
-
 impl<T: Body> Version<T> {
     pub fn decode(bytes: &[u8], sequence: u64) -> Result<Self, Flaw> {
         let it: Self = unseal_extended(bytes)?;
@@ -85,7 +77,16 @@ impl<T: Body> Version<T> {
     }
 
     pub async fn latest(bucket: &dyn Bucket, directory: &str) -> Result<Self, TierError> {
-        let Some(sequence) = sequences(bucket, directory).await?.pop() else {
+        Self::latest_since(bucket, directory, 0).await
+    }
+
+    /// As [`Version::latest`]. A sequence that the caller has seen before saves a request.
+    pub async fn latest_since(
+        bucket: &dyn Bucket,
+        directory: &str,
+        known: u64,
+    ) -> Result<Self, TierError> {
+        let Some(sequence) = last_sequences(bucket, directory, known).await?.pop() else {
             return Ok(Self::default());
         };
         Self::read(bucket, directory, sequence)
@@ -132,7 +133,8 @@ impl<T: Body> Version<T> {
                 vec![seal_as(next.body.format(), &next).into()],
             )
             .await?;
-        let all = sequences(bucket, directory).await?;
+
+        let all = last_sequences(bucket, directory, next.sequence).await?;
         if all != [1] && !all.ends_with(&[self.sequence, next.sequence]) && !mutant("O14") {
             // Without its predecessor, the directory was purged, unmounted or replaced by an old copy.
             // The version must not count there, because the objects that it names are missing.
@@ -140,8 +142,14 @@ impl<T: Body> Version<T> {
                 bucket.delete(vec![name]).await?;
                 return Err(TierError::StaleBucket);
             }
+            // The present writer no longer lists so far back, and would never delete this version.
+            if all.last() >= Some(&next.sequence.saturating_add(LOOK_BACK / 2)) {
+                let _ = bucket.delete(vec![name.clone()]).await;
+            }
             return Err(TierError::Exists(name));
         }
+
+        signpost(bucket, directory, next.sequence).await;
         let old = all
             .into_iter()
             .filter(|it| it.saturating_add(T::KEPT) <= next.sequence);

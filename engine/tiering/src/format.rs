@@ -103,6 +103,11 @@ impl Prefix {
     }
 }
 
+/// Whether a key is of [`Prefix::key`], and not a version of a chain.
+pub fn is_object_key(key: &str) -> bool {
+    key.contains("/objects/")
+}
+
 /// The name of an object. It is never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Name {
@@ -159,6 +164,12 @@ impl Extent {
             youngest_ms: max(|it| it.youngest_ms),
             batch_bytes: batch_bytes(children),
         }
+    }
+
+    /// The bytes of a footer's object up to the end of the footer, unless they exceed `bytes_max`.
+    pub fn small_object_bytes(&self, bytes_max: usize) -> Option<usize> {
+        let bytes = self.position as usize + self.len as usize;
+        (self.level == FOOTER && bytes <= bytes_max).then_some(bytes)
     }
 
     pub(crate) fn is_valid(&self) -> bool {

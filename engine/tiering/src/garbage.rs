@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::future::join_all;
 use highwater_base::mutants::mutant;
 
 use crate::bucket::{Bucket, Operation, TierError};
@@ -11,6 +12,7 @@ use crate::object::Node;
 
 /// One sweep returns at most this many objects, and leaves the rest to the next one.
 const ORPHANS_MAX: usize = 4096;
+const PAGES_AT_ONCE: usize = 16;
 
 /// Deletes a page of garbage, after the objects that it leads to.
 pub async fn delete_page(
@@ -44,16 +46,24 @@ pub async fn unreferenced(
 ) -> Result<BTreeSet<Name>, TierError> {
     let listed = bucket.list(&prefix.objects()).await?;
     let mut names = BTreeSet::from_iter(listed.into_iter().filter_map(|it| Name::parse(&it)));
-    for root in head.roots() {
-        let is_garbage = head.garbage.iter().any(|it| it.page == *root);
-        let mut open = vec![*root];
-        while let Some(extent) = open.pop() {
+
+    let is_garbage = |root: &Extent| head.garbage.iter().any(|it| it.page == *root);
+    let mut open = Vec::from_iter(head.roots().map(|root| (*root, is_garbage(root))));
+    while !open.is_empty() {
+        let mut loads = Vec::new();
+        while loads.len() < PAGES_AT_ONCE
+            && let Some((extent, is_garbage)) = open.pop()
+        {
             names.remove(&extent.name);
             if extent.level > FOOTER {
-                match Node::load(bucket, prefix, extent).await {
-                    Err(error) if is_garbage && error.is_loss() => {}
-                    other => open.extend(other?.children()),
-                }
+                loads.push(async move { (Node::load(bucket, prefix, extent).await, is_garbage) });
+            }
+        }
+
+        for (page, is_garbage) in join_all(loads).await {
+            match page {
+                Err(error) if is_garbage && error.is_loss() => {}
+                page => open.extend(page?.children().iter().map(|child| (*child, is_garbage))),
             }
         }
     }

@@ -12,7 +12,7 @@ use highwater_base::record_batch::batches_in;
 use highwater_base::{BatchHeader, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::bucket::{Bucket, TierError};
+use crate::bucket::{Bucket, Names, TierError};
 use crate::chain::{Body, Version};
 use crate::format::{Extent, FOOTER, Prefix};
 use crate::object::Node;
@@ -159,9 +159,23 @@ impl Head {
 
 /// The newest head of a partition.
 pub async fn read(bucket: &dyn Bucket, prefix: Prefix) -> Result<Version<Head>, TierError> {
-    let head = Version::latest(bucket, &prefix.heads()).await?;
+    read_since(bucket, prefix, 0).await
+}
+
+/// The same for a caller that has seen the sequence `known`.
+pub(crate) async fn read_since(
+    bucket: &dyn Bucket,
+    prefix: Prefix,
+    known: u64,
+) -> Result<Version<Head>, TierError> {
+    let head = Version::latest_since(bucket, &prefix.heads(), known).await?;
     // A head precedes the first object. An empty one in place of a lost one would make all objects garbage.
-    if head.sequence == 0 && !bucket.list(&prefix.objects()).await?.is_empty() {
+    if head.sequence == 0
+        && !bucket
+            .list_some(&prefix.objects(), Names::First(1))
+            .await?
+            .is_empty()
+    {
         let again = Version::latest(bucket, &prefix.heads()).await?;
         return Some(again)
             .filter(|it| it.sequence > 0)

@@ -7,7 +7,7 @@ use highwater_tiering::bucket::{Operation, Reply};
 use highwater_tiering::host::Requests;
 use highwater_tiering::{Bucket, TierError};
 
-use crate::store::Objects;
+use crate::objects::Objects;
 
 /// As a [`Bucket`] it is the node's own one, and [`Bucket::other`] gives the rest.
 #[derive(Clone, Debug)]
@@ -24,6 +24,8 @@ impl Buckets {
             put: sum.put + more.put,
             list: sum.list + more.list,
             delete: sum.delete + more.delete,
+            credentials: sum.credentials + more.credentials,
+            failed: sum.failed + more.failed,
         })
     }
 }
@@ -42,6 +44,10 @@ impl Bucket for Buckets {
                 ))
             }),
         }
+    }
+
+    fn keeps_deleted_keys(&self) -> bool {
+        self.own.as_ref().is_some_and(Objects::keeps_deleted_keys)
     }
 
     fn other(&self, index: usize) -> Option<&dyn Bucket> {

@@ -1,132 +1,137 @@
 //! The one source of keys that `tier_credentials` names. No source falls back to another.
 
-use std::path::PathBuf;
+use std::fmt::Debug;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use object_store::CredentialProvider;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential};
+use object_store::{CredentialProvider, StaticCredentialProvider};
+
+use crate::failure::Failure;
 
 pub(crate) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(crate) type Provider<K> = Arc<dyn CredentialProvider<Credential = K>>;
 
-const NAMES: [&str; 3] = [
-    "AWS_ACCESS_KEY_ID",
-    "AWS_SECRET_ACCESS_KEY",
-    "AWS_SESSION_TOKEN",
-];
-const SOURCES: &str =
-    "tier_credentials must be file:PATH, environment, web-identity, container or instance";
-const ECS_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
-
-pub(crate) fn apply(
-    mut builder: AmazonS3Builder,
-    source: &str,
-    environment: Environment<'_>,
-) -> Result<AmazonS3Builder, String> {
-    let get = |name: &str| environment(name).filter(|it| !it.is_empty());
-    let variables: &[(&str, Key)] = match source {
-        "environment" => {
-            let keys = credential(NAMES.map(get))
-                .map_err(|why| format!("tier_credentials: the environment {why}"))?;
-            return Ok(builder
-                .with_credentials(Arc::new(object_store::StaticCredentialProvider::new(keys))));
-        }
-        "web-identity" => &[
-            ("AWS_WEB_IDENTITY_TOKEN_FILE", Key::WebIdentityTokenFile),
-            ("AWS_ROLE_ARN", Key::RoleArn),
-        ],
-        "container" if get(ECS_URI).is_some() => &[(ECS_URI, Key::ContainerCredentialsRelativeUri)],
-        "container" => &[
-            (
-                "AWS_CONTAINER_CREDENTIALS_FULL_URI",
-                Key::ContainerCredentialsFullUri,
-            ),
-            (
-                "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
-                Key::ContainerAuthorizationTokenFile,
-            ),
-        ],
-        // The builder's last resort.
-        "instance" => &[],
-        _ => {
-            let file = KeyFile(source.strip_prefix("file:").ok_or(SOURCES)?.into());
-            file.read()?;
-            return Ok(builder.with_credentials(Arc::new(file)));
-        }
-    };
-    for &(name, key) in variables {
-        builder = builder.with_config(
-            key,
-            get(name).ok_or(format!(
-                "tier_credentials is {source}, but {name} is not set"
-            ))?,
-        );
-    }
-    Ok(builder)
+/// The value of `tier_credentials`, and the variables that it may need.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    pub name: &'a str,
+    pub environment: Environment<'a>,
 }
 
-fn credential(values: [Option<String>; 3]) -> Result<AwsCredential, String> {
-    // They go into HTTP headers.
-    if values
-        .iter()
-        .flatten()
-        .any(|it| !it.bytes().all(|byte| byte.is_ascii_graphic()))
-    {
-        return Err("has a key with a blank or a character that is not ASCII".into());
+impl Source<'_> {
+    pub fn optional(&self, variable: &str) -> Option<String> {
+        (self.environment)(variable).filter(|value| !value.is_empty())
     }
-    let [key_id, secret_key, token] = values.map(|it| it.filter(|it| !it.is_empty()));
-    Ok(AwsCredential {
-        key_id: key_id.ok_or(format!("lacks {}", NAMES[0]))?,
-        secret_key: secret_key.ok_or(format!("lacks {}", NAMES[1]))?,
-        token,
-    })
+
+    pub fn required(&self, variable: &str) -> Result<String, String> {
+        let missing = || {
+            format!(
+                "tier_credentials is {}, but {variable} is not set",
+                self.name
+            )
+        };
+        self.optional(variable).ok_or_else(missing)
+    }
+
+    /// The provider for `environment` or `file:PATH`. Any other source gets the error `sources`.
+    pub fn keys<K: Debug + Send + Sync + 'static, const N: usize>(
+        &self,
+        format: KeyFormat<K, N>,
+        sources: &str,
+    ) -> Result<Provider<K>, String> {
+        if self.name == "environment" {
+            let keys = format.assemble(format.names.map(|name| self.optional(name)));
+            let keys = keys.map_err(|why| format!("tier_credentials: the environment {why}"))?;
+            return Ok(Arc::new(StaticCredentialProvider::new(keys)));
+        }
+
+        let path = self.name.strip_prefix("file:").ok_or(sources)?.into();
+        let file = KeyFile { path, format };
+        file.read()?;
+        Ok(Arc::new(file))
+    }
 }
 
-/// Reads `NAME=VALUE` lines: an environment file, or AWS's credentials file with one profile.
-///
-/// # Errors
-/// What is wrong, without any text of the file.
-pub fn parse_keys(text: &str) -> Result<AwsCredential, String> {
-    let mut values = [None, None, None];
-    for (name, value) in text
-        .trim_start_matches('\u{feff}')
-        .split(['\n', '\r'])
-        .filter_map(|it| it.split_once('='))
-    {
-        let name = name.trim().trim_start_matches("export ").trim();
-        if let Some(at) = NAMES.iter().position(|it| it.eq_ignore_ascii_case(name))
-            && values[at]
-                .replace(value.trim().trim_matches(['"', '\'']).to_owned())
-                .is_some()
-        {
-            return Err(format!("has {} twice; keep one profile", NAMES[at]));
+/// The variables that make up the static keys of one provider.
+#[derive(Debug)]
+pub(crate) struct KeyFormat<K, const N: usize> {
+    pub names: [&'static str; N],
+    pub build: fn([Option<String>; N]) -> Result<K, String>,
+}
+
+impl<K, const N: usize> KeyFormat<K, N> {
+    fn assemble(&self, values: [Option<String>; N]) -> Result<K, String> {
+        // They go into HTTP headers.
+        if !values.iter().flatten().all(|value| is_header_value(value)) {
+            return Err("has a key with a blank or a character that is not ASCII".into());
         }
+        (self.build)(values.map(|value| value.filter(|it| !it.is_empty())))
     }
-    credential(values)
+
+    /// Reads `NAME=VALUE` lines. An error has no text of the file.
+    pub fn parse(&self, text: &str) -> Result<K, String> {
+        let mut values = [const { None }; N];
+        let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']);
+        for (name, value) in lines.filter_map(|line| line.split_once('=')) {
+            let name = name.trim().trim_start_matches("export ").trim();
+            let value = value.trim().trim_matches(['"', '\'']);
+            if let Some(at) = self
+                .names
+                .iter()
+                .position(|it| it.eq_ignore_ascii_case(name))
+                && values[at].replace(value.to_owned()).is_some()
+            {
+                return Err(format!("has {} twice; keep one profile", self.names[at]));
+            }
+        }
+        self.assemble(values)
+    }
+}
+
+pub(crate) fn is_header_value(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+/// The text of the file that a setting names, without a byte order mark or surrounding blanks.
+pub(crate) fn read_text(setting: &str, path: &Path) -> Result<String, String> {
+    match std::fs::read_to_string(path) {
+        Ok(text) => Ok(text.trim_start_matches('\u{feff}').trim().to_owned()),
+        Err(error) => Err(format!(
+            "{setting}: {} cannot be read as UTF-8 text: {error}",
+            path.display()
+        )),
+    }
+}
+
+/// The error of a request for which there are no keys.
+pub(crate) fn no_keys(why: String) -> object_store::Error {
+    object_store::Error::Generic {
+        store: "bucket",
+        source: Box::new(Failure::other(why)),
+    }
 }
 
 /// It is read for each request, so keys can rotate without a restart.
 #[derive(Debug)]
-struct KeyFile(PathBuf);
+struct KeyFile<K, const N: usize> {
+    path: PathBuf,
+    format: KeyFormat<K, N>,
+}
 
-impl KeyFile {
-    fn read(&self) -> Result<AwsCredential, String> {
-        let text = std::fs::read_to_string(&self.0)
-            .map_err(|error| format!("cannot be read as UTF-8 text: {error}"));
-        text.and_then(|it| parse_keys(&it))
-            .map_err(|why| format!("tier_credentials: {} {why}", self.0.display()))
+impl<K, const N: usize> KeyFile<K, N> {
+    fn read(&self) -> Result<K, String> {
+        let keys = self
+            .format
+            .parse(&read_text("tier_credentials", &self.path)?);
+        keys.map_err(|why| format!("tier_credentials: {} {why}", self.path.display()))
     }
 }
 
 #[async_trait::async_trait]
-impl CredentialProvider for KeyFile {
-    type Credential = AwsCredential;
+impl<K: Debug + Send + Sync, const N: usize> CredentialProvider for KeyFile<K, N> {
+    type Credential = K;
 
-    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        self.read()
-            .map(Arc::new)
-            .map_err(|why| object_store::Error::Generic {
-                store: "S3",
-                source: why.into(),
-            })
+    async fn get_credential(&self) -> object_store::Result<Arc<K>> {
+        self.read().map(Arc::new).map_err(no_keys)
     }
 }

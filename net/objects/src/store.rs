@@ -1,42 +1,51 @@
-//! The [`Bucket`] port on `object_store`.
+//! Single attempts at requests, through `object_store`.
 
+use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use futures_util::future::LocalBoxFuture;
 use highwater_base::SharedSlice;
-use highwater_tiering::bucket::{Operation, Reply};
+use highwater_tiering::bucket::{Names, Operation};
+use highwater_tiering::format::is_object_key;
 use highwater_tiering::host::Requests;
-use highwater_tiering::{Bucket, TierError};
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{Attribute, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutOptions};
 
-/// S3 lists this many keys in one response.
-const PAGE_KEYS: usize = 1000;
-/// The status of S3 for a range that begins after the object, as `object_store` words it.
-const BEYOND_END: &str = "416 Range Not Satisfiable";
-/// The temporary file of a write to a directory is abandoned when it has not changed for so long.
-const ABANDONED_AFTER: Duration = Duration::from_secs(300);
+use crate::directory::{Directory, tidy};
+use crate::failure::Failure;
+use crate::uploads::BULK_BYTES;
 
-/// A bucket. It writes nothing until the store has passed the probe.
-#[derive(Clone, Debug)]
-pub struct Objects(Arc<Unprobed>);
+/// The colder classes of S3 bill a smaller object as if it had this size.
+const CLASSED_BYTES_MIN: usize = 128 << 10;
+
+pub(crate) trait CloudStore: ObjectStore + PaginatedListStore {}
+
+impl<T: ObjectStore + PaginatedListStore> CloudStore for T {}
 
 #[derive(Debug)]
-struct Unprobed {
-    store: Arc<dyn ObjectStore>,
-    prefix: Path,
-    directory: Option<PathBuf>,
-    is_probed: AtomicBool,
-    gets: AtomicU64,
-    puts: AtomicU64,
-    lists: AtomicU64,
-    deletes: AtomicU64,
+pub(crate) enum Backend {
+    Cloud(Box<dyn CloudStore>),
+    Directory(LocalFileSystem, Directory),
+}
+
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub backend: Backend,
+    pub prefix: Path,
+    /// Of large objects with records. Heads live for minutes, and colder classes bill at least a month.
+    pub storage_class: Option<String>,
+    pub requests: Arc<Mutex<Requests>>,
+}
+
+/// One response of a listing.
+pub(crate) struct Page {
+    pub names: Vec<String>,
+    /// The token of the next page.
+    pub next: Option<String>,
 }
 
 struct Part(SharedSlice);
@@ -47,176 +56,142 @@ impl AsRef<[u8]> for Part {
     }
 }
 
-impl Objects {
-    pub(crate) fn new(
-        store: Arc<dyn ObjectStore>,
-        prefix: Path,
-        directory: Option<PathBuf>,
-    ) -> Objects {
-        Objects(Arc::new(Unprobed {
-            store,
-            prefix,
-            directory,
-            is_probed: false.into(),
-            gets: 0.into(),
-            puts: 0.into(),
-            lists: 0.into(),
-            deletes: 0.into(),
-        }))
+pub(crate) fn total_bytes(parts: &[SharedSlice]) -> usize {
+    parts.iter().map(SharedSlice::len).sum()
+}
+
+impl Store {
+    pub fn is_cloud(&self) -> bool {
+        matches!(self.backend, Backend::Cloud(_))
     }
 
-    /// Checks, until it has passed once, that the store honors conditions.
-    pub async fn probe(&self) -> Result<(), TierError> {
-        if !self.0.is_probed.load(Relaxed) {
-            <dyn Bucket>::probe(&*self.0).await?;
-            self.0.is_probed.store(true, Relaxed);
+    fn objects(&self) -> &dyn ObjectStore {
+        match &self.backend {
+            Backend::Cloud(cloud) => &**cloud,
+            Backend::Directory(files, _) => files,
         }
+    }
+
+    fn path(&self, key: &str) -> Path {
+        Path::from_iter(self.prefix.parts().chain(key.split('/').map(Into::into)))
+    }
+
+    /// Comes before each operation.
+    pub async fn prepare(&self, operation: &Operation) -> Result<(), Failure> {
+        match &self.backend {
+            Backend::Cloud(_) => Ok(()),
+            Backend::Directory(_, directory) => directory.prepare(operation, &self.requests).await,
+        }
+    }
+
+    pub async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Vec<u8>, Failure> {
+        let path = self.path(key);
+        let options = GetOptions {
+            range: range.clone().map(Into::into),
+            ..GetOptions::default()
+        };
+        let read = async { self.objects().get_opts(&path, options).await?.bytes().await };
+        let error = match read.await {
+            Ok(bytes) => return Ok(bytes.into()),
+            Err(error) => error,
+        };
+
+        // A range beyond the end of a truncated file has no error of its own.
+        if let (Backend::Directory(files, _), Some(range)) = (&self.backend, range)
+            && files
+                .head(&path)
+                .await
+                .is_ok_and(|file| file.size < range.end)
+        {
+            return Ok(Vec::new());
+        }
+        Err(error.into())
+    }
+
+    pub async fn create(&self, key: &str, parts: &[SharedSlice]) -> Result<(), Failure> {
+        let object_bytes = if is_object_key(key) {
+            total_bytes(parts)
+        } else {
+            0
+        };
+        if let Backend::Directory(_, directory) = &self.backend
+            && object_bytes >= BULK_BYTES
+        {
+            directory.await_turn(object_bytes).await?;
+        }
+
+        let mut options = PutOptions::from(PutMode::Create);
+        if let Some(class) = &self.storage_class
+            && object_bytes >= CLASSED_BYTES_MIN
+        {
+            options
+                .attributes
+                .insert(Attribute::StorageClass, class.clone().into());
+        }
+
+        let payload = parts
+            .iter()
+            .map(|part| Bytes::from_owner(Part(part.clone())))
+            .collect();
+        self.objects()
+            .put_opts(&self.path(key), payload, options)
+            .await?;
         Ok(())
     }
 
-    pub(crate) fn requests(&self) -> Requests {
-        let it = &self.0;
-        Requests {
-            get: it.gets.load(Relaxed),
-            put: it.puts.load(Relaxed),
-            list: it.lists.load(Relaxed),
-            delete: it.deletes.load(Relaxed),
-        }
-    }
-}
-
-impl Bucket for Objects {
-    fn request(
+    pub async fn list(
         &self,
-        key: String,
-        operation: Operation,
-    ) -> LocalBoxFuture<'_, Result<Reply, TierError>> {
-        Box::pin(async move {
-            if let Operation::Create(_) = operation {
-                self.probe().await?;
-            }
-            self.0.request(key, operation).await
-        })
-    }
-}
-
-impl Bucket for Unprobed {
-    fn request(
-        &self,
-        key: String,
-        operation: Operation,
-    ) -> LocalBoxFuture<'_, Result<Reply, TierError>> {
-        Box::pin(async move {
-            if let Some(root) = self.directory.clone()
-                && !tokio::task::spawn_blocking(move || root.is_dir())
-                    .await
-                    .unwrap_or(false)
-            {
-                return Err(TierError::Unavailable(format!(
-                    "/{} is no directory; create or mount it",
-                    self.prefix
-                )));
-            }
-            let path = Path::from_iter(self.prefix.parts().chain(key.split('/').map(Into::into)));
-            match (self.perform(&path, &operation).await, operation) {
-                (Ok(reply), _) => Ok(reply),
-                (Err(Error::NotFound { .. }), Operation::Delete) => Ok(Reply::default()),
-                (Err(Error::NotFound { .. }), Operation::Get(_)) => Err(TierError::Missing(key)),
-                (Err(Error::AlreadyExists { .. }), Operation::Create(_)) => {
-                    Err(TierError::Exists(key))
-                }
-                // A range beyond the end of a truncated object has no error of its own.
-                (Err(error), Operation::Get(Some(_))) if error.to_string().contains(BEYOND_END) => {
-                    Ok(Reply::default())
-                }
-                (Err(_), Operation::Get(Some(range)))
-                    if self.directory.is_some()
-                        && self
-                            .store
-                            .head(&path)
-                            .await
-                            .is_ok_and(|it| it.size < range.end) =>
-                {
-                    Ok(Reply::default())
-                }
-                (Err(error), _) => Err(TierError::Unavailable(error.to_string())),
-            }
-        })
-    }
-}
-
-impl Unprobed {
-    async fn perform(&self, path: &Path, operation: &Operation) -> Result<Reply, Error> {
-        let mut reply = Reply::default();
-        match operation {
-            Operation::Get(range) => {
-                self.gets.fetch_add(1, Relaxed);
-                let options = GetOptions {
-                    range: range.clone().map(Into::into),
-                    ..GetOptions::default()
+        key: &str,
+        wanted: &Names,
+        token: Option<String>,
+    ) -> Result<Page, Failure> {
+        let path = self.path(key);
+        let prefix = format!("{path}/");
+        let (objects, next) = match &self.backend {
+            Backend::Directory(files, _) => (files.list(Some(&path)).try_collect().await?, None),
+            Backend::Cloud(cloud) => {
+                let mut options = PaginatedListOptions {
+                    page_token: token,
+                    ..Default::default()
                 };
-                reply.bytes = self
-                    .store
-                    .get_opts(path, options)
-                    .await?
-                    .bytes()
-                    .await?
-                    .into();
+                match wanted {
+                    Names::All => {}
+                    Names::First(count) => options.max_keys = Some(*count),
+                    Names::After(name) => options.offset = Some(format!("{prefix}{name}")),
+                }
+                let page = cloud.list_paginated(Some(&prefix), options).await?;
+                (
+                    page.result.objects,
+                    page.page_token.filter(|it| !it.is_empty()),
+                )
             }
-            Operation::Create(parts) => {
-                self.puts.fetch_add(1, Relaxed);
-                let payload = parts
-                    .iter()
-                    .map(|it| Bytes::from_owner(Part(it.clone())))
-                    .collect();
-                self.store
-                    .put_opts(path, payload, PutMode::Create.into())
-                    .await?;
-            }
-            Operation::List => {
-                self.lists.fetch_add(1, Relaxed);
-                let prefix = format!("{path}/");
-                let names = self.store.list(Some(path)).map_ok(|it| {
-                    it.location
-                        .as_ref()
-                        .strip_prefix(&prefix)
-                        .unwrap_or_default()
-                        .to_owned()
-                });
-                reply.names = names.try_collect().await?;
-                reply.names.retain(|it| !it.is_empty());
-                self.lists
-                    .fetch_add((reply.names.len() / PAGE_KEYS) as u64, Relaxed);
-            }
-            Operation::Delete => {
-                self.deletes.fetch_add(1, Relaxed);
-                self.store.delete(path).await?;
-            }
-            Operation::Tidy if self.directory.is_some() => {
-                let directory = PathBuf::from(format!("/{path}"));
-                let _ = tokio::task::spawn_blocking(move || {
-                    tidy(&directory).and_then(|()| {
-                        std::fs::remove_dir(directory.parent().unwrap_or(&directory))
-                    })
-                })
-                .await;
-            }
-            Operation::Tidy => {}
-        }
-        Ok(reply)
-    }
-}
+        };
 
-/// Removes the files `NAME#N` that killed writers leave, and directories that are empty.
-fn tidy(directory: &std::path::Path) -> std::io::Result<()> {
-    for entry in std::fs::read_dir(directory)?.flatten() {
-        let is_old =
-            || Some(entry.metadata().ok()?.modified().ok()?.elapsed().ok()? > ABANDONED_AFTER);
-        if entry.file_type()?.is_dir() {
-            let _ = tidy(&entry.path());
-        } else if entry.file_name().to_string_lossy().contains('#') && is_old() == Some(true) {
-            std::fs::remove_file(entry.path())?;
-        }
+        let names = objects
+            .iter()
+            .filter_map(|object| object.location.as_ref().strip_prefix(&prefix));
+        let names = names
+            .filter(|name| !name.is_empty())
+            .map(str::to_owned)
+            .collect();
+        Ok(Page { names, next })
     }
-    std::fs::remove_dir(directory)
+
+    pub async fn delete(&self, key: &str) -> Result<(), Failure> {
+        Ok(self.objects().delete(&self.path(key)).await?)
+    }
+
+    pub async fn tidy(&self, key: &str) {
+        if self.is_cloud() {
+            return;
+        }
+
+        let directory = PathBuf::from(format!("/{}", self.path(key)));
+        // This fails for every directory that still has objects.
+        let _ = tokio::task::spawn_blocking(move || {
+            tidy(&directory)?;
+            std::fs::remove_dir(directory.parent().unwrap_or(&directory))
+        })
+        .await;
+    }
 }

@@ -1,180 +1,126 @@
-//! No test here opens a socket: the connector only records.
+//! No test here opens a socket: the transport only records.
+
+mod requests;
+mod settings;
 
 use std::sync::{Arc, Mutex};
 
-use highwater_base::prng::Prng;
-use highwater_tiering::bucket::Operation;
+use bytes::Bytes;
+use highwater_tiering::bucket::{Operation, Reply};
 use highwater_tiering::{Bucket, TierError};
-use object_store::ClientOptions;
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService,
-};
-use ureq::http::Uri;
+use ureq::http::{Request, Response};
 
-use crate::http::{error_code, permits};
-use crate::{Location, parse_keys};
+use crate::failure::{Failure, Kind};
+use crate::responses::Transport;
+use crate::{Location, Objects, locked};
 
-/// Gives these statuses and bodies in turn.
-#[derive(Clone, Debug, Default)]
+/// In place of a status: the connection ends.
+const LOST: u16 = 0;
+
+/// Gives these statuses in turn, and then the last one again. The text of an error is its code.
+#[derive(Debug, Default)]
 struct Recorder {
-    replies: Vec<(u16, String)>,
-    seen: Arc<Mutex<Vec<Uri>>>,
+    replies: Vec<(u16, &'static str)>,
+    seen: Mutex<Vec<Request<Vec<Bytes>>>>,
 }
 
-#[async_trait::async_trait]
-impl HttpService for Recorder {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let mut seen = self.seen.lock().expect("one thread");
-        let (status, body) = self.replies[seen.len()].clone();
-        seen.push(request.uri().clone());
-        Ok(ureq::http::Response::builder()
+impl Transport for Recorder {
+    fn exchange(&self, request: Request<Vec<Bytes>>) -> Result<Response<Vec<u8>>, Failure> {
+        let mut seen = locked(&self.seen);
+        let (status, text) = self.replies[seen.len().min(self.replies.len() - 1)];
+        seen.push(request);
+
+        let body = match status {
+            LOST => {
+                return Err(Failure {
+                    kind: Kind::Interrupted,
+                    text: "lost".into(),
+                });
+            }
+            300.. => format!("<Error><Code>{text}</Code></Error>"),
+            _ => text.to_owned(),
+        };
+        let len = body.len();
+        let response = Response::builder()
             .status(status)
             .header("ETag", "1")
-            .body(body.into())
-            .expect("valid"))
+            .header("Content-Length", len)
+            .header(
+                "Content-Range",
+                format!("bytes 0-{}/{len}", len.saturating_sub(1)),
+            );
+        Ok(response.body(body.into()).unwrap())
     }
 }
 
-impl HttpConnector for Recorder {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.clone()))
-    }
-}
-
-fn location(credentials: &str) -> Location {
+fn location(scheme: &str, credentials: &str) -> Location {
     Location {
-        url: "s3://bucket/site".into(),
-        endpoint: "http://127.0.0.1:1".into(),
+        url: format!("{scheme}://bucket/site"),
+        endpoint: format!(
+            "http://127.0.0.1:1/{}",
+            if scheme == "az" { "account" } else { "" }
+        ),
         region: "here".into(),
         credentials: credentials.into(),
+        ..Location::default()
     }
 }
 
-/// The listed names, and the requests.
-async fn exchange(
-    operation: Operation,
-    replies: &[(u16, &str)],
-) -> (Result<Vec<String>, TierError>, Vec<Uri>) {
-    let recorder = Recorder {
-        replies: replies
+fn s3() -> Location {
+    location("s3", "environment")
+}
+
+fn environment(name: &str) -> Option<String> {
+    match name {
+        "AZURE_STORAGE_SAS_TOKEN" => Some("sv=1&sig=secret".into()),
+        "AZURE_STORAGE_KEY" | "AZURE_AUTHORITY_HOST" | "HOME" => None,
+        _ if name.ends_with("_FILE") || name.ends_with("_URI") => Some("/dev/null".into()),
+        _ => Some("secret".into()),
+    }
+}
+
+struct Scripted {
+    bucket: Objects,
+    recorder: Arc<Recorder>,
+}
+
+impl Scripted {
+    fn new(location: &Location, replies: &[(u16, &'static str)]) -> Scripted {
+        let recorder = Arc::new(Recorder {
+            replies: replies.to_vec(),
+            ..Recorder::default()
+        });
+        let bucket = location
+            .open_with(&environment, |_| recorder.clone())
+            .unwrap();
+        Scripted { bucket, recorder }
+    }
+
+    async fn request(&self, operation: Operation) -> Result<Reply, TierError> {
+        self.bucket.request("heads".into(), operation).await
+    }
+
+    async fn create(&self, key: &str, content: &[u8]) -> Result<(), TierError> {
+        <dyn Bucket>::create(&self.bucket, key.into(), vec![content.to_vec().into()]).await
+    }
+
+    fn uris(&self) -> Vec<String> {
+        locked(&self.recorder.seen)
             .iter()
-            .map(|(status, body)| (*status, body.to_string()))
-            .collect(),
-        ..Recorder::default()
-    };
-    let bucket = location("environment")
-        .open_with(&|_| Some("key".into()), |_| recorder.clone())
-        .expect("valid");
-    let result = bucket
-        .request("heads".into(), operation)
-        .await
-        .map(|it| it.names);
-    (result, recorder.seen.lock().expect("one thread").clone())
-}
-
-#[test]
-fn incomplete_settings_fail_before_a_client_exists() {
-    let sources = [
-        "",
-        "secret",
-        "environment",
-        "web-identity",
-        "container",
-        "file:/nonexistent",
-    ]
-    .map(location);
-    let endpoints = ["", "127.0.0.1:1", "http://id:secret@127.0.0.1"].map(|it| Location {
-        endpoint: it.into(),
-        ..location("instance")
-    });
-    let urls = ["s3://", "s3://id:secret@bucket", "file://relative"].map(|it| Location {
-        url: it.into(),
-        ..location("instance")
-    });
-    for it in [&sources[..], &endpoints, &urls].concat() {
-        let error = it
-            .open_with::<Recorder>(&|_| None, |_| panic!("a client for {it:?}"))
-            .expect_err("it is incomplete");
-        assert!(
-            error.starts_with("tier_") && !error.contains("secret"),
-            "{error}"
-        );
+            .map(|it| it.uri().to_string())
+            .collect()
     }
-}
 
-#[test]
-fn a_store_on_loopback_permits_no_other_host() {
-    let uri = Uri::from_static;
-    for endpoint in ["http://127.0.0.2:1", "http://localhost", "https://[::1]:1"].map(uri) {
-        assert!(permits(&endpoint, &endpoint));
-        for other in [
-            "http://192.0.2.1",
-            "http://127.0.0.1.invalid",
-            "http://localhost@other.invalid",
-        ] {
-            assert!(!permits(&endpoint, &uri(other)), "{other}");
-        }
-    }
-}
-
-#[tokio::test]
-async fn a_throttled_write_is_not_repeated() {
-    let (result, seen) = exchange(
-        Operation::Create(Vec::new()),
-        &[(412, ""), (503, "SlowDown")],
-    )
-    .await;
-    assert!(
-        matches!(result, Err(TierError::Unavailable(_))),
-        "{result:?}"
-    );
-    assert_eq!(
-        Vec::from_iter(seen.iter().map(Uri::path)),
-        ["/bucket/site/probe", "/bucket/site/heads"]
-    );
-}
-
-#[tokio::test]
-async fn nothing_is_written_to_a_store_that_ignores_conditions() {
-    let (result, seen) = exchange(Operation::Create(Vec::new()), &[(200, ""), (200, "")]).await;
-    assert_eq!((result, seen.len()), (Err(TierError::Unconditional), 2));
-}
-
-#[tokio::test]
-async fn a_listing_follows_empty_pages_and_rejects_an_empty_body() {
-    let empty =
-        "<ListBucketResult><NextContinuationToken>t</NextContinuationToken></ListBucketResult>";
-    let last = "<ListBucketResult><Contents><Key>site/heads/7</Key><Size>1</Size>\
-                <LastModified>2026-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>";
-    assert_eq!(
-        exchange(Operation::List, &[(200, empty), (200, last)])
-            .await
-            .0,
-        Ok(vec!["7".into()])
-    );
-    assert!(exchange(Operation::List, &[(200, "")]).await.0.is_err());
-}
-
-#[test]
-fn errors_repeat_no_key() {
-    assert_eq!(
-        error_code(b"<Error><Code>ExpiredToken</Code><Token-0>secret</Token-0>"),
-        "ExpiredToken"
-    );
-    let text =
-        "\u{feff}[default]\r\naws_access_key_id = id\r\nexport AWS_SECRET_ACCESS_KEY='s3cr3t='";
-    assert_eq!(
-        parse_keys(text).map(|it| it.secret_key),
-        Ok("s3cr3t=".into())
-    );
-    let mut prng = Prng::new(1);
-    for _ in 0..5_000 {
-        let mut bytes = text.as_bytes().to_vec();
-        bytes[prng.below(text.len() as u64) as usize] = prng.next_u64() as u8;
-        assert!(
-            parse_keys(&String::from_utf8_lossy(&bytes))
-                .err()
-                .is_none_or(|it| !it.contains("cr3"))
-        );
+    /// Of the last request.
+    fn header(&self, name: &str) -> Option<String> {
+        let seen = locked(&self.recorder.seen);
+        Some(
+            seen.last()?
+                .headers()
+                .get(name)?
+                .to_str()
+                .unwrap()
+                .to_owned(),
+        )
     }
 }

@@ -16,7 +16,7 @@ use crate::buckets::Buckets;
 
 const CORES_PER_THREAD: usize = 4;
 /// Requests that one thread has under way, each with a connection or a file.
-const REQUESTS_MAX: usize = 64;
+pub(crate) const REQUESTS_MAX: usize = 64;
 const FULL_MAILBOX_PAUSE: Duration = Duration::from_millis(5);
 
 /// Sends a result to a core, or returns it if the core's mailbox is full.
@@ -45,8 +45,13 @@ impl Threads {
         prepare: fn(),
         deliver: &Deliver,
     ) -> io::Result<Threads> {
+        let threads = cores.div_ceil(CORES_PER_THREAD);
+        for bucket in buckets.own.iter().chain(&*buckets.others) {
+            bucket.allow_more_reads(REQUESTS_MAX * threads.saturating_sub(1));
+        }
+
         let mut queues = Vec::new();
-        for _ in 0..cores.div_ceil(CORES_PER_THREAD) {
+        for _ in 0..threads {
             let (sender, mut receiver) = unbounded_channel();
             queues.push(sender);
             let runtime = tokio::runtime::Builder::new_current_thread()

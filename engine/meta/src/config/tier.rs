@@ -4,13 +4,17 @@ use super::node::wrong;
 use crate::config::node::{ConfigError, NodeConfig};
 
 const BUCKETS_MAX: usize = 8;
+/// Stores close a connection that sends much more slowly.
+const UPLOAD_RATE_MIN: u64 = 64_000;
 /// The keys of a `[bucket.NAME]`.
-pub(super) const BUCKET_FIELDS: [&str; 5] = [
+pub(super) const BUCKET_FIELDS: [&str; 7] = [
     "tier_url",
     "tier_endpoint",
     "tier_region",
     "tier_credentials",
     "tier_ca_file",
+    "tier_proxy",
+    "tier_addressing",
 ];
 
 impl NodeConfig {
@@ -42,6 +46,11 @@ impl NodeConfig {
                 return wrong(key, value, &format!("{low} to {high}"));
             }
         }
+        let rate = self.tier_upload_bytes_per_second;
+        if (1..UPLOAD_RATE_MIN).contains(&rate) {
+            let allowed = format!("0, or at least {UPLOAD_RATE_MIN}");
+            return wrong("tier_upload_bytes_per_second", rate, &allowed);
+        }
         if self.bucket.len() > BUCKETS_MAX {
             return wrong(
                 "the number of buckets",
@@ -54,7 +63,7 @@ impl NodeConfig {
                 return wrong(
                     &format!("bucket.{name}.tier_url"),
                     "",
-                    "s3://BUCKET[/PREFIX] or file:///DIRECTORY",
+                    "a URL such as s3://BUCKET[/PREFIX] or file:///DIRECTORY",
                 );
             }
         }
@@ -64,7 +73,7 @@ impl NodeConfig {
             return wrong(
                 "tier_url",
                 "",
-                "s3://BUCKET[/PREFIX], because other keys of the bucket are set",
+                "a URL such as s3://BUCKET[/PREFIX], because other keys of the bucket are set",
             );
         }
         Ok(())

@@ -330,9 +330,9 @@ impl Editor<'_> {
                 break;
             } else {
                 match self.expand(0).await {
-                    // A lost page must not stop uploads. It is removed when all of its records have
+                    // An unreadable page must not stop uploads. It is removed when all of its records have
                     // expired.
-                    Err(error) if error.is_loss() => break,
+                    Err(error) if error.is_unreadable() => break,
                     other => other?,
                 }
             }

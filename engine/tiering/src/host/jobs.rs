@@ -63,6 +63,10 @@ pub struct Requests {
     pub put: u64,
     pub list: u64,
     pub delete: u64,
+    /// Requests for tokens or temporary keys, which go to another service.
+    pub credentials: u64,
+    /// Those of any kind that got no response, or an unexpected error.
+    pub failed: u64,
 }
 
 /// One takeover of a partition. Results of an earlier one are ignored.
