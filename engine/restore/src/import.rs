@@ -121,17 +121,7 @@ pub(crate) async fn import<R: Runtime>(
         body: Vec::new(),
         ready: Vec::new(),
     };
-    while let Some(piece) = chunks.next::<R>().await {
-        let offsets = piece.offsets.clone();
-        let read = piece.visit(|header, entry| match entry {
-            Entry::Record(record, codec) if selection.takes(header, &record) => {
-                batcher.push(record, codec)
-            }
-            Entry::Record(..) | Entry::Marker => Ok(()),
-        });
-        selection.excuse(&offsets, read)?;
-
-        batcher.flush()?;
+    let send = async |batcher: &mut Batcher| -> Result<(), RestoreError> {
         for batch in batcher.ready.drain(..) {
             let call = Import {
                 topic,
@@ -141,6 +131,22 @@ pub(crate) async fn import<R: Runtime>(
             retried::<R, _>(async || Ok(client.call_leader(topic, partition, &call).await?))
                 .await?;
         }
+        Ok(())
+    };
+
+    // Small objects share a batch, or each would wait for a write of the cluster.
+    while let Some(piece) = chunks.next::<R>().await {
+        let offsets = piece.offsets.clone();
+        let read = piece.visit(|header, entry| match entry {
+            Entry::Record(record, codec) if selection.takes(header, &record) => {
+                batcher.push(record, codec)
+            }
+            Entry::Record(..) | Entry::Marker => Ok(()),
+        });
+        selection.excuse(&offsets, read)?;
+        send(&mut batcher).await?;
     }
-    Ok(())
+
+    batcher.flush()?;
+    send(&mut batcher).await
 }

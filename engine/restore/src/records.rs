@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use highwater_base::Timestamp;
 use highwater_base::record_batch::{ATTRIBUTE_LOG_APPEND_TIME, BatchHeader, batches_in};
 use highwater_client::driver::Runtime;
@@ -16,6 +17,12 @@ use highwater_wire::compression::Codec;
 use highwater_wire::record_stream::{RawRecord, RecordStream, Streamed};
 
 use crate::error::{RestoreError, retried};
+
+/// One reader loads so many extents at once, and stops adding to them at so many bytes.
+const LOADS_MAX: usize = 64;
+const LOADED_BYTES_MAX: usize = 4 << 20;
+/// An object up to this size takes one request.
+const SMALL_OBJECT_BYTES: usize = 1 << 20;
 
 /// Offsets whose records cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,12 +48,27 @@ impl fmt::Display for Lost {
     }
 }
 
+/// An extent that the walk has not reached.
+struct Upcoming {
+    extent: Extent,
+    loaded: Option<Result<Node, RestoreError>>,
+}
+
+impl From<Extent> for Upcoming {
+    fn from(extent: Extent) -> Upcoming {
+        Upcoming {
+            extent,
+            loaded: None,
+        }
+    }
+}
+
 /// Walks through the chunks of a span.
 pub(crate) struct Chunks<'a> {
     bucket: &'a dyn Bucket,
     prefix: Prefix,
     /// The next one is last.
-    open: Vec<Extent>,
+    open: Vec<Upcoming>,
     /// The offsets that it has not passed.
     rest: Range<i64>,
     /// Transactions that count as aborted, whatever their chunks say.
@@ -81,7 +103,13 @@ impl<'a> Chunks<'a> {
         Chunks {
             bucket,
             prefix,
-            open: span.extents.iter().rev().copied().collect(),
+            open: span
+                .extents
+                .iter()
+                .rev()
+                .copied()
+                .map(Upcoming::from)
+                .collect(),
             rest: span.start.max(offsets.start)..span.end.min(offsets.end),
             aborted: &[],
             since: Timestamp::MIN,
@@ -90,7 +118,7 @@ impl<'a> Chunks<'a> {
     }
 
     pub async fn next<R: Runtime>(&mut self) -> Option<Piece> {
-        while let Some(extent) = self.open.pop() {
+        while let Some(Upcoming { extent, loaded }) = self.open.pop() {
             let offsets = extent.from.max(self.rest.start)..extent.to.min(self.rest.end);
             if offsets.is_empty() {
                 continue;
@@ -101,13 +129,18 @@ impl<'a> Chunks<'a> {
                 continue;
             }
 
-            let load = async || Ok(Node::load(self.bucket, self.prefix, extent).await?);
-            let chunk = match retried::<R, _>(load).await {
+            let Some(loaded) = loaded else {
+                self.open.push(extent.into());
+                self.load_ahead::<R>().await;
+                continue;
+            };
+            let chunk = match loaded {
                 Ok(Node::List(children)) => {
-                    self.open.extend(children.iter().rev().map(|child| Extent {
+                    let clipped = children.iter().rev().map(|child| Extent {
                         to: child.to.min(extent.to),
                         ..*child
-                    }));
+                    });
+                    self.open.extend(clipped.map(Upcoming::from));
                     continue;
                 }
                 Ok(Node::Chunk(chunk)) => Ok(with_aborted(
@@ -123,6 +156,32 @@ impl<'a> Chunks<'a> {
 
         self.pass_gap(self.rest.end);
         None
+    }
+
+    /// Loads the next extents that the walk will not skip, in one round trip.
+    async fn load_ahead<R: Runtime>(&mut self) {
+        let (bucket, prefix) = (self.bucket, self.prefix);
+        let mut loads = Vec::new();
+        let mut bytes = 0;
+        for upcoming in self.open.iter_mut().rev().take(LOADS_MAX) {
+            let extent = upcoming.extent;
+            if bytes >= LOADED_BYTES_MAX || extent.from >= self.rest.end {
+                break;
+            }
+
+            bytes += extent
+                .small_object_bytes(SMALL_OBJECT_BYTES)
+                .unwrap_or(extent.len as usize);
+            if upcoming.loaded.is_none() && extent.max_timestamp >= self.since {
+                loads.push(async move {
+                    let load = async || {
+                        Ok(Node::load_whole(bucket, prefix, extent, SMALL_OBJECT_BYTES).await?)
+                    };
+                    upcoming.loaded = Some(retried::<R, _>(load).await);
+                });
+            }
+        }
+        join_all(loads).await;
     }
 
     fn pass_gap(&mut self, to: i64) {

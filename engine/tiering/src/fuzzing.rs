@@ -8,7 +8,7 @@ use crate::checkpoint::Checkpoint;
 use crate::checkpointer::messages::Envelope;
 use crate::format::{CHUNK, Extent, FOOTER, seal, seal_as, unseal};
 use crate::head::Head;
-use crate::object::{Aborted, Node};
+use crate::object::{Aborted, Chunk, Node};
 use crate::owner::Tenure;
 
 /// Decodes `content` as each structure, with right checksums around it. Returns whether any accepts it.
@@ -37,6 +37,7 @@ pub fn decode_all(content: &[u8]) -> bool {
             batch_bytes: batch_bytes as u64,
             ..Extent::default()
         };
+        let _ = Chunk::of_object(&extent, bytes);
         let node = Node::decode(&extent, bytes.clone());
         if let Ok(Node::Chunk(it)) = &node {
             assert!(it.slice(0..1, 0).1 > 0, "a reader advances");

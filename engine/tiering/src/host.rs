@@ -139,7 +139,7 @@ impl Tiering {
             config,
             prng: Prng::new(seed),
             work: Work::default(),
-            cache: Cache::new(config.memory_bytes / 2),
+            cache: Cache::new(config.memory_bytes / 2, config.chunk_bytes),
             holds: Holds::default(),
             is_paused: false,
             postponed: VecDeque::new(),
@@ -363,7 +363,9 @@ impl Work {
                 session
             }
             Done::Loaded(source, extent, result) => {
-                self.totals.downloaded_bytes += result.as_ref().map_or(0, |_| extent.len.into());
+                self.totals.downloaded_bytes += result
+                    .as_ref()
+                    .map_or(0, |_| cache.load_bytes(&extent) as u64);
                 // A log that is copied back from the bucket may wait for it.
                 return self
                     .checks

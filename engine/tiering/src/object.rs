@@ -3,6 +3,7 @@
 //! A chunk has whole batches and then the range of each aborted one among them, so a read never takes the
 //! two from different places.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use highwater_base::record_batch::{BatchHeader, batches_in};
 use highwater_base::{SharedSlice, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::bucket::{Bucket, TierError};
+use crate::bucket::{Bucket, Operation, TierError};
 use crate::format::{CHUNK, Extent, FOOTER, Flaw, Name, Prefix, require, seal, unseal};
 
 /// A decoded chunk remembers the position of a batch every so many bytes.
@@ -45,6 +46,32 @@ impl Chunk {
             aborted,
             index: Vec::new(),
         }
+    }
+
+    /// All chunks of an object as one. `None` if any part is corrupt.
+    pub(crate) fn of_object(footer: &Extent, object: &[u8]) -> Option<Chunk> {
+        let decode = |extent: &Extent| {
+            let bytes = object
+                .get(extent.position as usize..)?
+                .get(..extent.len as usize)?;
+            Node::decode(extent, bytes.to_vec()).ok()
+        };
+
+        let mut batches = Vec::with_capacity(object.len());
+        let mut aborted = BTreeSet::<Aborted>::new();
+        for extent in decode(footer)?.children() {
+            match decode(extent)? {
+                Node::Chunk(chunk) if batches.len() + chunk.batches.len() <= object.len() => {
+                    batches.extend_from_slice(chunk.batches.bytes());
+                    aborted.extend(&chunk.aborted);
+                }
+                Node::Chunk(_) | Node::List(_) => return None,
+            }
+        }
+
+        let mut whole = Chunk::new(batches.into(), Vec::from_iter(aborted));
+        let offsets = whole.check().ok()?;
+        (offsets.start <= footer.from && footer.to <= offsets.end).then_some(whole)
     }
 
     /// Verifies and indexes the batches, and returns their offsets.
@@ -163,6 +190,24 @@ impl Node {
                 |bytes| Node::decode(&extent, bytes),
             )
             .await
+    }
+
+    /// As [`Node::load`], but an object of up to `small_bytes` takes one request, and becomes one chunk.
+    pub async fn load_whole(
+        bucket: &dyn Bucket,
+        prefix: Prefix,
+        extent: Extent,
+        small_bytes: usize,
+    ) -> Result<Node, TierError> {
+        if let Some(bytes) = extent.small_object_bytes(small_bytes) {
+            let read = Operation::Get(Some(0..bytes as u64));
+            let object = bucket.request(prefix.key(extent.name), read).await?.bytes;
+            // A corrupt object is read in parts, so that its intact chunks are still served.
+            if let Some(chunk) = Chunk::of_object(&extent, &object) {
+                return Ok(Node::Chunk(Arc::new(chunk)));
+            }
+        }
+        Node::load(bucket, prefix, extent).await
     }
 
     /// Removes the leader epochs from a chunk's batches. Clients would compare those of another cluster

@@ -2,6 +2,8 @@
 
 #[path = "formats/archive.rs"]
 mod archive;
+#[path = "formats/versioned.rs"]
+mod versioned;
 
 use futures_util::FutureExt;
 use highwater_base::prng::Prng;
@@ -350,5 +352,33 @@ fn arbitrary_content_with_right_checksums_causes_no_panic() {
             }
             highwater_tiering::fuzzing::decode_all(&bytes);
         }
+    }
+}
+
+#[test]
+fn a_small_object_is_one_chunk_unless_any_byte_of_it_is_corrupt() {
+    let partition = Partition::with_objects(0);
+    let footer = partition.upload();
+    let load = || now(Node::load_whole(&partition.bucket, PREFIX, footer, 4096));
+
+    let Ok(Node::Chunk(whole)) = load() else {
+        panic!("it is small");
+    };
+    let parts = [chunk(0), chunk(1)];
+    assert_eq!(
+        whole.batches.bytes(),
+        parts.each_ref().map(|it| it.batches.bytes()).concat()
+    );
+    assert_eq!(whole.aborted, parts.map(|it| it.aborted).concat());
+
+    let flip = |at: u32| {
+        let mut objects = partition.bucket.0.borrow_mut();
+        objects.get_mut(&PREFIX.key(footer.name)).unwrap()[at as usize] ^= 1;
+    };
+    for at in 0..footer.position + footer.len {
+        flip(at);
+        let listed = load().map(|node| node.children().len()).ok();
+        assert_eq!(listed, (at < footer.position).then_some(2), "byte {at}");
+        flip(at);
     }
 }

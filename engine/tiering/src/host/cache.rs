@@ -3,6 +3,8 @@
 //! An entry that a reader still needs is not evicted for [`NEEDED_MS`]. So more readers than the cache
 //! holds take turns, instead of evicting each other's chunks before anybody has read them.
 
+mod read_ahead;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::{Now, Timestamp};
@@ -15,8 +17,6 @@ use crate::object::Node;
 
 const NEEDED_MS: u64 = 2000;
 const UNUSED_MS: u64 = 60_000;
-/// Chunks ahead of one reader. The distance doubles with each chunk that it reads to the end.
-const AHEAD_MAX: usize = 16;
 /// Of chunks, and of lists.
 const ENTRIES_MAX: usize = 512;
 /// Footers and pages get the cache divided by this.
@@ -32,8 +32,14 @@ pub struct Source {
 }
 
 impl Source {
-    async fn load(self, bucket: &dyn Bucket, extent: Extent) -> Result<Node, TierError> {
-        let node = Node::load(bucket.select(self.bucket)?, self.prefix, extent).await?;
+    async fn load(
+        self,
+        bucket: &dyn Bucket,
+        extent: Extent,
+        small_bytes: usize,
+    ) -> Result<Node, TierError> {
+        let bucket = bucket.select(self.bucket)?;
+        let node = Node::load_whole(bucket, self.prefix, extent, small_bytes).await?;
         Ok(if self.is_foreign {
             node.without_epochs()
         } else {
@@ -53,7 +59,7 @@ fn key_of(source: Source, extent: &Extent) -> Key {
 pub enum Miss {
     /// [`Output::Changed`] follows when another attempt may succeed.
     Pending,
-    /// The records are missing or corrupt.
+    /// The records are missing, corrupt or archived.
     Lost,
 }
 
@@ -84,6 +90,8 @@ struct Entry {
 pub(super) struct Cache {
     entries: BTreeMap<Key, Entry>,
     pub bytes_max: usize,
+    /// The size of a full chunk. An object up to this size is loaded whole, and counts as a chunk.
+    chunk_bytes: usize,
     pub bytes: usize,
     pub loads: usize,
     pub now: Now,
@@ -92,11 +100,23 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    pub fn new(bytes_max: usize) -> Cache {
+    pub fn new(bytes_max: usize, chunk_bytes: usize) -> Cache {
         Cache {
             bytes_max,
+            chunk_bytes,
             ..Cache::default()
         }
+    }
+
+    fn is_chunk(&self, extent: &Extent) -> bool {
+        extent.level == CHUNK || extent.small_object_bytes(self.chunk_bytes).is_some()
+    }
+
+    /// The bytes that a load of the extent reads.
+    pub fn load_bytes(&self, extent: &Extent) -> usize {
+        extent
+            .small_object_bytes(self.chunk_bytes)
+            .unwrap_or(extent.len as usize)
     }
 
     /// Descends to the extent of a chunk.
@@ -111,9 +131,13 @@ impl Cache {
                 .copied()
         };
         while let Some(mut extent) = first(search.extents, &search) {
-            while let Some(child) = first(self.get(&search, extent, out)?.children(), &search)
-                .filter(|it| it.from < extent.to)
-            {
+            loop {
+                let Node::List(children) = self.get(&search, extent, out)? else {
+                    return Ok(Some(extent));
+                };
+                let Some(child) = first(&children, &search).filter(|it| it.from < extent.to) else {
+                    break;
+                };
                 extent = Extent {
                     to: child.to.min(extent.to),
                     ..child
@@ -145,13 +169,13 @@ impl Cache {
             return Ok(node);
         }
         // A chunk's batches, and the decoded form of everything else.
-        let is_chunk = extent.level == CHUNK;
+        let (is_chunk, len) = (self.is_chunk(&extent), self.load_bytes(&extent));
         let batches = if is_chunk {
-            extent.batch_bytes.min(extent.len.into()) as usize
+            len.min(extent.batch_bytes as usize)
         } else {
             0
         };
-        let bytes = batches + 8 * (extent.len as usize - batches) + 512;
+        let bytes = batches + 8 * (len - batches) + 512;
         if self.loads < LOADS_MAX && self.make_space(is_chunk, bytes) {
             self.loads += 1;
             self.bytes += bytes;
@@ -167,8 +191,13 @@ impl Cache {
                     ahead: 0,
                 },
             );
+            let small_bytes = self.chunk_bytes;
             out.push(Output::Run(job(async move |bucket| {
-                Done::Loaded(source, extent, source.load(bucket, extent).await)
+                Done::Loaded(
+                    source,
+                    extent,
+                    source.load(bucket, extent, small_bytes).await,
+                )
             })));
         } else {
             self.starved.insert(log);
@@ -204,54 +233,6 @@ impl Cache {
         }
     }
 
-    /// A reader has reached the end of a chunk, so it will want the next ones before offset `end`.
-    pub fn read_ahead(
-        &mut self,
-        mut search: Search<'_>,
-        finished: Extent,
-        end: i64,
-        out: &mut Vec<Output>,
-    ) {
-        let Some(entry) = self.entries.get_mut(&key_of(search.source, &finished)) else {
-            return;
-        };
-        let ahead = (2 * entry.ahead).clamp(2, AHEAD_MAX);
-        if std::mem::take(&mut entry.is_needed) {
-            self.wake_starved(out);
-        }
-        let mut needed: usize = self
-            .entries
-            .values()
-            .filter(|it| it.is_needed)
-            .map(|it| it.bytes)
-            .sum();
-        search.from = finished.to;
-        for _ in 0..ahead {
-            if search.from >= end {
-                return;
-            }
-            let Ok(Some(next)) = self.locate(search, out) else {
-                return;
-            };
-            let key = key_of(search.source, &next);
-            if !self.entries.contains_key(&key) {
-                needed += next.len as usize;
-                // The rest is for readers that wait.
-                if needed > self.bytes_max / 2 || self.loads >= LOADS_MAX * 2 / 3 {
-                    return;
-                }
-            }
-            let _ = self.get(&search, next, out);
-            self.entries.entry(key).and_modify(|it| it.ahead = ahead);
-            search.from = next.to;
-        }
-        // The footer of the next object, before its chunks are due.
-        search.from = search.from.saturating_add((search.from - finished.to) / 2);
-        if search.from < end {
-            let _ = self.locate(search, out);
-        }
-    }
-
     /// Returns the log that has asked for it last.
     pub fn loaded(
         &mut self,
@@ -266,7 +247,7 @@ impl Cache {
             .get_mut(&key_of(source, &extent))
             .expect("an entry stays while it is loaded");
         entry.used_ns = self.now.monotonic_ns;
-        entry.is_needed &= result.is_ok();
+        entry.is_needed &= matches!(result, Ok(Node::Chunk(_)));
         entry.content = Some(result.map_err(|error| {
             out.push(Output::Failed(
                 entry.log,
@@ -276,7 +257,7 @@ impl Cache {
                     extent.to - 1
                 ),
             ));
-            if error.is_loss() {
+            if error.is_unreadable() {
                 Miss::Lost
             } else {
                 Miss::Pending

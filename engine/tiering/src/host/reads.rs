@@ -4,14 +4,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
+use highwater_base::record_batch::batches_in;
 use highwater_base::{Offset, SharedSlice, Timestamp};
 use highwater_store::{LogId, Store};
 
 use crate::bucket::BucketId;
+use crate::format::Extent;
 use crate::head::Span;
-use crate::host::cache::{Miss, Search, Source};
+use crate::host::cache::{Cache, Miss, Search, Source};
 use crate::host::jobs::Output;
-use crate::host::leader::Stage;
+use crate::host::leader::{Leader, Stage};
 use crate::host::settings::{Role, Settings};
 use crate::host::{Tiered, Tiering};
 use crate::lineage::with_aborted;
@@ -19,13 +21,16 @@ use crate::object::{Chunk, Node};
 
 /// A response may keep a chunk alive that is this many times its size. Smaller ones are copied.
 const SHARED_FACTOR_MAX: usize = 4;
+/// One read copies small chunks together up to these limits, so that years of them take few fetches.
+const JOINED_BYTES_MAX: usize = 256 << 10;
+const JOINED_CHUNKS_MAX: usize = 64;
 
 /// Batches from the bucket.
 #[derive(Debug)]
 pub struct Records {
     pub bytes: SharedSlice,
     pub next: i64,
-    /// Their chunk, which has their aborted ranges.
+    /// Their first chunk, which has all their aborted ranges.
     pub chunk: Arc<Chunk>,
 }
 
@@ -110,9 +115,23 @@ impl Tiering {
         offsets: Range<i64>,
         bytes_max: usize,
     ) -> Result<Records, Miss> {
-        let mut records = self
-            .find(log, offsets, None, bytes_max)?
-            .ok_or(Miss::Lost)?;
+        let mut reader = self.reader(log, offsets.clone(), Timestamp::MIN)?;
+        let Some(extent) = reader.locate()?.filter(|it| it.from <= offsets.start) else {
+            let offset = offsets.start;
+            let problem =
+                format!("offset {offset} is in neither tier; run `highwater tier verify`");
+            self.outputs.push(Output::Failed(log, problem));
+            return Err(Miss::Lost);
+        };
+
+        let mut records = reader.records(extent, bytes_max)?;
+        if reader.pass(extent, &records) {
+            reader.join_following(&mut records, bytes_max.min(JOINED_BYTES_MAX));
+            reader
+                .cache
+                .read_ahead(reader.search, reader.ahead, reader.end, reader.out);
+        }
+
         if records.bytes.len() * SHARED_FACTOR_MAX < records.chunk.batches.len() {
             records.bytes = records.bytes.bytes().to_vec().into();
         }
@@ -127,65 +146,127 @@ impl Tiering {
         offsets: Range<i64>,
         timestamp: Timestamp,
     ) -> Result<Option<Records>, Miss> {
-        self.find(log, offsets, Some(timestamp), usize::MAX)
+        let mut reader = self.reader(log, offsets, timestamp)?;
+        let Some(extent) = reader.locate()?.filter(|it| it.from < reader.end) else {
+            return Ok(None);
+        };
+
+        let records = reader.records(extent, usize::MAX)?;
+        reader.pass(extent, &records);
+        Ok(Some(records))
     }
 
-    fn find(
+    fn reader(
         &mut self,
         log: LogId,
         offsets: Range<i64>,
-        timestamp: Option<Timestamp>,
-        bytes_max: usize,
-    ) -> Result<Option<Records>, Miss> {
+        timestamp: Timestamp,
+    ) -> Result<Reader<'_>, Miss> {
         let leader = self.work.logs.leader(log).ok_or(Miss::Pending)?;
-        let search = Search {
-            log,
-            source: leader.settings.source(offsets.start),
-            extents: &leader.span().ok_or(Miss::Pending)?.extents,
-            from: offsets.start,
-            timestamp: timestamp.unwrap_or(Timestamp::MIN),
-        };
-        let out = &mut self.outputs;
-        let last_start = if timestamp.is_some() {
-            offsets.end - 1
-        } else {
-            offsets.start
-        };
-        let Some(extent) = self
-            .cache
-            .locate(search, out)?
-            .filter(|it| it.from <= last_start)
-        else {
-            if timestamp.is_none() {
-                out.push(Output::Failed(
-                    log,
-                    format!(
-                        "offset {} is in neither tier; run `highwater tier verify`",
-                        offsets.start
-                    ),
-                ));
-            }
-            return Ok(None);
-        };
-        let Node::Chunk(chunk) = self.cache.get(&search, extent, out)? else {
+        Ok(Reader {
+            leader,
+            cache: &mut self.cache,
+            out: &mut self.outputs,
+            search: Search {
+                log,
+                source: leader.settings.source(offsets.start),
+                extents: &leader.span().ok_or(Miss::Pending)?.extents,
+                from: offsets.start,
+                timestamp,
+            },
+            end: offsets.end,
+            ahead: 0,
+        })
+    }
+}
+
+/// The position of one read among the chunks of a log.
+struct Reader<'a> {
+    leader: &'a Leader,
+    cache: &'a mut Cache,
+    out: &'a mut Vec<Output>,
+    search: Search<'a>,
+    end: i64,
+    /// How many chunks to load after those that it has passed.
+    ahead: usize,
+}
+
+impl Reader<'_> {
+    fn locate(&mut self) -> Result<Option<Extent>, Miss> {
+        self.cache.locate(self.search, self.out)
+    }
+
+    fn records(&mut self, extent: Extent, bytes_max: usize) -> Result<Records, Miss> {
+        let Node::Chunk(chunk) = self.cache.get(&self.search, extent, self.out)? else {
             return Err(Miss::Lost);
         };
-        let moment_ms = leader.view.as_ref().map_or(Timestamp::MAX, |(_, ms)| *ms);
-        let undone = leader
-            .head
-            .iter()
-            .flat_map(|head| head.body.aborted_as_of(moment_ms));
+
+        let moment_ms = self
+            .leader
+            .view
+            .as_ref()
+            .map_or(Timestamp::MAX, |(_, ms)| *ms);
+        let heads = self.leader.head.iter();
+        let undone = heads.flat_map(|head| head.body.aborted_as_of(moment_ms));
         let chunk = with_aborted(chunk, extent.from..extent.to, undone);
-        let end = offsets.end.min(extent.to);
-        let (bytes, next) = chunk.slice(offsets.start.max(extent.from)..end, bytes_max);
-        if next >= end {
-            self.cache.read_ahead(
-                search,
-                extent,
-                if timestamp.is_some() { 0 } else { offsets.end },
-                out,
-            );
+
+        let offsets = self.search.from.max(extent.from)..self.end.min(extent.to);
+        let (bytes, next) = chunk.slice(offsets, bytes_max);
+        Ok(Records { bytes, next, chunk })
+    }
+
+    /// Moves past the records of a chunk. Returns whether they were its last ones.
+    fn pass(&mut self, extent: Extent, records: &Records) -> bool {
+        self.search.from = records.next;
+        let is_finished = records.next >= self.end.min(extent.to);
+        if is_finished {
+            let ahead = self.cache.finish(self.search.source, &extent, self.out);
+            self.ahead = self.ahead.max(ahead);
         }
-        Ok(Some(Records { bytes, next, chunk }))
+        is_finished
+    }
+
+    /// Appends the next chunks that are loaded. An aborted range only counts within its chunk, so a chunk
+    /// that has one is always read alone.
+    fn join_following(&mut self, records: &mut Records, bytes_max: usize) {
+        if !records.chunk.aborted.is_empty() {
+            return;
+        }
+
+        let mut room = bytes_max.saturating_sub(records.bytes.len());
+        let mut parts = vec![records.bytes.clone()];
+        while parts.len() < JOINED_CHUNKS_MAX
+            && let Some(part) = self.take_whole(room)
+        {
+            room -= part.len();
+            parts.push(part);
+        }
+
+        if parts.len() > 1 {
+            records.bytes = Vec::from_iter(parts.iter().map(SharedSlice::bytes))
+                .concat()
+                .into();
+            records.next = self.search.from;
+        }
+    }
+
+    /// The next chunk, if it can be joined. A gap or a failure is left to the next read.
+    fn take_whole(&mut self, bytes_max: usize) -> Option<SharedSlice> {
+        let from = self.search.from;
+        if from >= self.end || self.leader.settings.source(from) != self.search.source {
+            return None;
+        }
+
+        let fits = |extent: &Extent| extent.from == from && extent.batch_bytes <= bytes_max as u64;
+        let extent = self.locate().ok()?.filter(fits)?;
+        let records = self.records(extent, usize::MAX).ok()?;
+        let (first, _) = batches_in(records.bytes.bytes()).next()?;
+        let has_aborted = !records.chunk.aborted.is_empty() && !mutant("O73");
+        if first.base_offset != from || records.bytes.len() > bytes_max || has_aborted {
+            return None;
+        }
+
+        self.pass(extent, &records);
+        Some(records.bytes)
     }
 }
