@@ -6,6 +6,7 @@ mod forecast;
 mod holds;
 mod jobs;
 mod leader;
+mod outage;
 mod queue;
 mod reads;
 mod resuming;
@@ -27,6 +28,7 @@ use crate::host::draft::Draft;
 use crate::host::holds::Holds;
 use crate::host::jobs::{CLEANINGS_MAX, HEAD_JOBS_MAX, Session, UPLOADS_MAX};
 use crate::host::leader::{Context, Leader, Stage};
+use crate::host::outage::Outage;
 use crate::host::queue::Queue;
 use crate::owner::Renewal;
 
@@ -102,6 +104,7 @@ pub struct Tiering {
     work: Work,
     cache: Cache,
     holds: Holds,
+    outage: Outage,
     /// See [`Tiering::pause`].
     is_paused: bool,
     /// The results that have arrived during a pause: at most one for each job or read under way.
@@ -141,6 +144,7 @@ impl Tiering {
             work: Work::default(),
             cache: Cache::new(config.memory_bytes / 2, config.chunk_bytes),
             holds: Holds::default(),
+            outage: Outage::default(),
             is_paused: false,
             postponed: VecDeque::new(),
             renewal: Renewal::default(),
@@ -278,6 +282,7 @@ impl Tiering {
             store,
             prng: &mut self.prng,
             holds: &mut self.holds,
+            outage: &mut self.outage,
             renewal: self.renewal,
             writes_from_ns: self.writes_from_ns,
             out: &mut self.outputs,

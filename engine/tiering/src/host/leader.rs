@@ -11,6 +11,7 @@
 mod attached;
 mod cleaning;
 mod comparing;
+mod failing;
 mod opening;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use crate::host::draft::Draft;
 use crate::host::forecast::expiry;
 use crate::host::holds::Holds;
 use crate::host::jobs::{Config, Done, Job, Output, Session, job};
+use crate::host::outage::{Outage, Rest};
 use crate::host::settings::{Permission, Role, Settings};
 use crate::lineage::Note;
 use crate::object::put_object;
@@ -40,9 +42,6 @@ pub use self::opening::Found;
 const CLAIM_MS: u64 = 5000;
 /// Objects of one partition that are uploaded and not committed.
 const UNCOMMITTED_MAX: usize = 32;
-const BACKOFF_DOUBLINGS_MAX: u32 = 4;
-/// An active partition is swept every so many intervals, for writes of former leaders that landed late.
-const SWEEP_INTERVALS: u64 = 144;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -71,6 +70,7 @@ pub(super) struct Context<'a> {
     pub store: &'a mut Store,
     pub prng: &'a mut Prng,
     pub holds: &'a mut Holds,
+    pub outage: &'a mut Outage,
     pub renewal: Renewal,
     /// No leader takes a head over before this time.
     pub writes_from_ns: u64,
@@ -120,6 +120,8 @@ pub(super) struct Leader {
     is_cleaning: bool,
     failures: u32,
     retry_ns: u64,
+    /// After many failures in a row it also waits for this.
+    rest: Option<Rest>,
     /// Records before this offset do not wait for a full object.
     flush_to: i64,
     flush_ns: u64,
@@ -157,6 +159,7 @@ impl Leader {
             is_cleaning: false,
             failures: 0,
             retry_ns: 0,
+            rest: None,
             flush_to: 0,
             flush_ns: 0,
             trim_ns: 0,
@@ -169,6 +172,10 @@ impl Leader {
     pub fn span(&self) -> Option<&Span> {
         let view = self.view.as_ref().map(|(span, _)| span);
         view.or(self.head.as_ref().map(|it| &it.body.span))
+    }
+
+    fn known_sequence(&self) -> u64 {
+        self.head.as_ref().map_or(0, |head| head.sequence)
     }
 
     /// Follows the metadata. After a change in what it may do, it reads the head again at once.
@@ -212,22 +219,6 @@ impl Leader {
             store.stable_end(log)
         };
         stable.min(store.committed_durable_end(log)).0
-    }
-
-    pub fn report(&mut self, cx: &mut Context<'_>, problem: String) {
-        cx.out
-            .push(Output::Failed(self.session.log, problem.clone()));
-        self.problem = Some(problem);
-        self.retry_ns = cx
-            .now
-            .plus_ms(cx.config.check_ms << self.failures.min(BACKOFF_DOUBLINGS_MAX));
-        self.failures += 1;
-    }
-
-    /// A write has an unknown outcome. The next takeover settles it, and every other one under way.
-    fn fail(&mut self, cx: &mut Context<'_>, error: &TierError) {
-        self.close(cx.prng);
-        self.report(cx, error.to_string());
     }
 
     /// Abandons all work under way. The known head still serves consumers.
@@ -276,7 +267,7 @@ impl Leader {
         self.behind_since_ns =
             is_behind.then(|| self.behind_since_ns.unwrap_or(cx.now.monotonic_ns));
         if !is_behind && self.stage == Stage::Open {
-            (self.problem, self.failures) = (None, 0);
+            self.succeed(cx);
         }
         self.flush_to = self.flush_to.min(end);
         if self.stage == Stage::Open && self.drafted < end && cx.now.reached(self.flush_ns) {
@@ -430,7 +421,7 @@ impl Leader {
         !self.is_writing
             && (self.settings.owner.is_some() || self.settings.is_attached())
             && if self.stage == Stage::Closed {
-                cx.now.reached(self.retry_ns)
+                self.may_retry(cx)
             } else {
                 !self.edits(cx).is_empty()
             }
@@ -507,7 +498,7 @@ impl Leader {
         self.deleted
             .retain(|name| head.body.garbage.iter().any(|it| it.page.name == *name));
         if self.uploads.extract_if(..end, |_, _| true).count() > 0 {
-            (self.problem, self.failures) = (None, 0);
+            self.succeed(cx);
             if cx.store.bytes_from(self.session.log, Offset(self.drafted))
                 < cx.config.object_bytes as u64
             {
@@ -518,7 +509,7 @@ impl Leader {
         let intervals = if self.sweeps_twice {
             1
         } else {
-            SWEEP_INTERVALS
+            cleaning::sweep_intervals(head.sequence)
         };
         self.sweep_ns = self
             .sweep_ns

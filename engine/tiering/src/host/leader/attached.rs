@@ -57,6 +57,7 @@ impl Leader {
     pub(super) fn look(&self, id: BucketId, until_ms: Option<Timestamp>) -> Job {
         let (session, prefix) = (self.session, self.settings.prefix);
         let moment_ms = until_ms.unwrap_or(Timestamp::MAX);
+        let known = self.known_sequence();
         // Once a later record is uploaded, the end of the moment no longer changes.
         let uploaded_end = self.head.as_ref().map(|head| head.body.complete().end);
         let final_end = self
@@ -66,7 +67,7 @@ impl Leader {
 
         let read = async move |bucket: &dyn Bucket| {
             let bucket = bucket.select(id)?;
-            let head = head::read(bucket, prefix).await?;
+            let head = head::read_since(bucket, prefix, known).await?;
             if head.sequence == 0 {
                 // An unmounted directory must not look like an empty partition.
                 owner::read(bucket).await?;
@@ -107,7 +108,7 @@ impl Leader {
         };
         let (head, span) = match result {
             Ok(found) => found,
-            Err(error) => return self.report(cx, error.to_string()),
+            Err(error) => return self.fail(cx, &error),
         };
 
         let moment_ms = until_ms.unwrap_or(Timestamp::MAX);
@@ -125,8 +126,8 @@ impl Leader {
         } else {
             None
         };
+        self.succeed(cx);
         self.problem = problem.map(str::to_owned);
-        self.failures = 0;
         self.view = Some((span, moment_ms));
         self.head = Some(Arc::new(head));
 

@@ -2,11 +2,22 @@
 
 use highwater_base::Now;
 
-use super::{Context, Leader, SWEEP_INTERVALS, Stage};
+use super::{Context, Leader, Stage};
 use crate::bucket::TierError;
 use crate::format::{Extent, Name};
 use crate::garbage;
 use crate::host::jobs::{Done, Job, Output, job};
+
+/// An active partition is swept every so many intervals, for writes of former leaders that landed late.
+const SWEEP_INTERVALS: u64 = 144;
+/// The commits whose objects, deleted or not, fill a few pages of a listing.
+const COMMITS_PER_SWEEP: u64 = 4096;
+const SWEEP_FACTOR_MAX: u64 = 100;
+
+/// A sweep lists all objects, so a long history is swept less often, and costs no more per day.
+pub(super) fn sweep_intervals(sequence: u64) -> u64 {
+    SWEEP_INTERVALS * (sequence / COMMITS_PER_SWEEP).clamp(1, SWEEP_FACTOR_MAX)
+}
 
 impl Leader {
     fn due_garbage(&self, now: Now) -> Option<Extent> {
@@ -55,7 +66,9 @@ impl Leader {
             (Ok(orphans), None) => {
                 self.orphans = orphans;
                 self.sweep_ns = match std::mem::take(&mut self.sweeps_twice) {
-                    true => cx.now.plus_ms(SWEEP_INTERVALS * cx.config.interval_ms),
+                    true => cx
+                        .now
+                        .plus_ms(sweep_intervals(self.known_sequence()) * cx.config.interval_ms),
                     false => u64::MAX,
                 };
             }

@@ -40,6 +40,7 @@ impl Leader {
     pub(super) fn find(&self, cx: &Context<'_>) -> Job {
         let (session, prefix, renewal) = (self.session, self.settings.prefix, cx.renewal);
         let log_end = cx.store.log_end(session.log).0;
+        let known = self.known_sequence();
         let is_compacted = self.settings.role == Role::Compacted;
         let accepts_lost_head = self.settings.accepted_ms > 0
             && cx.now.wall_ms
@@ -48,7 +49,7 @@ impl Leader {
                     .accepted_ms
                     .saturating_add(HEADLESS_ACCEPTANCE_MS);
         let read = async move |bucket: &dyn Bucket| {
-            let head = match head::read(bucket, prefix).await {
+            let head = match head::read_since(bucket, prefix, known).await {
                 Err(TierError::Missing(_)) if accepts_lost_head => Version::default(),
                 other => other?,
             };
@@ -446,16 +447,6 @@ impl Leader {
                 ),
             _ => self.fail(cx, error),
         }
-    }
-
-    /// The problem may last for months, so the pause grows until the head only just stays readable.
-    fn wait_for_operator(&mut self, cx: &mut Context<'_>, problem: String) {
-        let pause_ms = (cx.config.check_ms << self.failures.min(16)).min(cx.config.interval_ms);
-        self.close(cx.prng);
-        self.report(cx, problem);
-        self.retry_ns = self.retry_ns.max(cx.now.plus_ms(pause_ms));
-        // The bucket may lack what this leader has uploaded, so the local log keeps it.
-        self.safe_end = 0;
     }
 
     /// The log has reached the offset at which it resumes, so the comparison can succeed now.
