@@ -10,6 +10,7 @@ from command_line.shell import on_a_cluster, on_a_node
 from kit.binary import ROOT
 from kit.waiting import until
 from suite import needs
+from tiering.tiered_topics import settings, tiered
 
 pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.SHELL_TOOLS)]
 
@@ -111,7 +112,7 @@ def documents_in(text):
         yield document
 
 
-def test_json_is_what_its_schema_says(args):
+def test_json_is_what_its_schema_says(args, path):
     schema = closed(json.loads((ROOT / "docs" / "cli.schema.json").read_text(encoding="utf-8")))
     jsonschema.Draft202012Validator.check_schema(schema)
     # The exceptions are parts of other definitions, and no commands.
@@ -158,6 +159,15 @@ def test_json_is_what_its_schema_says(args):
         validate("partition cancel read 0")
         cluster[3].stop()
         validate("cluster replace 3 --dry-run")
+
+        bucket = settings(path)[0]
+        with tiered(args, path) as owner, on_a_node(args, [bucket]) as (_, spare):
+            validate(f"tier verify --set {bucket}")
+            for line in ("attach jobs --prefix old-", "accept-loss jobs --dry-run",
+                         "purge jobs --yes"):
+                validate(f"tier {line} -b {owner.address}")
+            validate(f"cluster restore --set {bucket} --yes -b {spare.address}")
+            validate(f"tier claim --dry-run -b {owner.address}")
     assert not untried, f"never printed: {sorted(untried)}"
 
 

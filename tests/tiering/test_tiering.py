@@ -216,6 +216,38 @@ def test_settings_that_would_lose_records_are_rejected(args: Namespace, path: Pa
             second.line(lambda it: "another cluster" in it, 30, "reject the bucket")
 
 
+def test_joined_objects_hide_aborted_records(args: Namespace, path: Path) -> None:
+    with running(args, sets=settings(path)) as broker:
+        command(broker, "topic", "create", "jobs", *TIERED)
+        producer = Producer(broker.address, "writer", "jobs")
+        assert producer.init() == 0
+        for number, value in enumerate(("first", "second", "aborted", "last"), 1):
+            assert producer.add() == producer.send(value) == producer.end(value != "aborted") == 0
+            wait_for(broker, "local_start", 2 * number)
+
+        # The second consumer finds all objects in the cache.
+        for _ in range(2):
+            committed = read(broker, "jobs", "-X", "isolation.level=read_committed")
+            assert committed == ["first", "second", "last"]
+        joined = kafka.fetch(broker.connect(), "jobs", 0, 0)[3]
+        assert b"second" in joined and b"aborted" not in joined
+
+
+def test_sizes_include_the_bucket(args: Namespace, path: Path) -> None:
+    def listed() -> object:
+        topics = json.loads(command(broker, "top", "--json", "-d", "200ms"))["topics"]
+        return next(it["bucket_bytes"] for it in topics if it["topic"] == "jobs")
+
+    with tiered(args, path) as broker:
+        assert listed() == tier(broker)["bucket_bytes"] > 400_000
+        assert "B in the bucket" in command(broker, "topic", "describe", "jobs")
+
+        (path / "bucket").rename(path / "unmounted")
+        restart(broker)
+        assert listed() is None
+        assert "an unknown size in the bucket" in command(broker, "topic", "describe", "jobs")
+
+
 class Careless(http.server.BaseHTTPRequestHandler):
     """Accepts every write, and repeats the keys in its errors as S3 does."""
 

@@ -445,9 +445,12 @@ metrics! {
     /// Failed uploads, reads and deletions, by `core`.
     Counter "highwater_tier_errors_total" core(|it| it.tier.errors)
         "Failed uploads, reads and deletions in the bucket."
-    /// By `operation`: `get`, `put`, `list` or `delete`.
+    /// By `operation`: `get`, `put`, `list`, `delete` or `credentials`. Each page and each retry counts.
     Counter "highwater_tier_requests_total" bucket_requests()
         "Requests to the object store."
+    /// Those that were throttled, rejected or interrupted, even if a retry succeeded.
+    Counter "highwater_tier_failed_requests_total" first_core(|it| it.tier.node_failed_requests)
+        "Requests to the object store that failed."
     /// To and from the bucket, and from the cache to consumers, by `core`.
     Counter "highwater_tier_uploaded_bytes_total" core(|it| it.tier.uploaded_bytes)
         "Bytes of batches written to the bucket."

@@ -441,6 +441,8 @@ pub struct TopicFigures {
     /// Only of a compacted topic.
     pub compaction: Option<TopicCompaction>,
     pub transactions: TopicTransactions,
+    /// Only of a tiered topic.
+    pub tier: Option<tier::TopicTier>,
     /// Led partitions whose last request to the bucket has failed.
     #[serde(skip)]
     pub tier_failing: u64,
@@ -465,6 +467,9 @@ impl TopicFigures {
         self.tier_failing += other.tier_failing;
         self.tier_blocked += other.tier_blocked;
         self.transactions.add(&other.transactions);
+        if let Some(tier) = &other.tier {
+            self.tier.get_or_insert_default().add(tier);
+        }
         if let Some(compaction) = &other.compaction {
             self.compaction.get_or_insert_default().add(compaction);
         }

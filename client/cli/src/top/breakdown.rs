@@ -7,7 +7,7 @@ use highwater_client::calls::OngoingReassignment;
 use highwater_client::metadata::MetadataAnswer;
 use serde::Serialize;
 
-use super::endpoint::{Sample, Topic};
+use super::endpoint::{Sample, Tier, Topic};
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct TopicView {
@@ -18,6 +18,8 @@ pub(super) struct TopicView {
     pub bytes_out_per_second: u64,
     /// Of all replicas.
     pub size_bytes: u64,
+    /// `None` while that of some partition is unknown.
+    pub bucket_bytes: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -40,6 +42,7 @@ pub(super) struct ReplicasView {
 /// The busiest first. `steps` has the last two samples of each node, the earlier one first.
 pub(super) fn topics<'a>(steps: impl Iterator<Item = (&'a Sample, &'a Sample)>) -> Vec<TopicView> {
     let mut views: BTreeMap<&str, TopicView> = BTreeMap::new();
+    let mut tiers: BTreeMap<&str, Vec<&Tier>> = BTreeMap::new();
     for (before, last) in steps {
         let seconds = (last.at_ns - before.at_ns).max(1) as f64 / 1e9;
         let earlier = BTreeMap::from_iter(before.topics.topics.iter().map(|it| (&it.name, it)));
@@ -54,14 +57,22 @@ pub(super) fn topics<'a>(steps: impl Iterator<Item = (&'a Sample, &'a Sample)>) 
             view.records_out_per_second += rate(|it| it.records_out);
             view.bytes_out_per_second += rate(|it| it.bytes_out);
             view.size_bytes += topic.log_bytes;
+            tiers.entry(&topic.name).or_default().extend(&topic.tier);
         }
     }
     let mut views = Vec::from_iter(views.into_iter().map(|(name, it)| TopicView {
         topic: name.to_owned(),
+        bucket_bytes: bucket_bytes(&tiers[name]),
         ..it
     }));
     views.sort_by_key(|it| Reverse(it.bytes_in_per_second + it.bytes_out_per_second));
     views
+}
+
+fn bucket_bytes(shares: &[&Tier]) -> Option<u64> {
+    let known: u64 = shares.iter().map(|share| share.known_partitions).sum();
+    let is_whole = shares.iter().all(|share| share.topic_partitions == known);
+    is_whole.then(|| shares.iter().map(|share| share.bucket_bytes).sum())
 }
 
 /// Connections by client id and host.

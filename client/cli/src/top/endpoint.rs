@@ -83,6 +83,16 @@ pub(super) struct Topic {
     pub bytes_in: u64,
     pub records_out: u64,
     pub bytes_out: u64,
+    pub tier: Option<Tier>,
+}
+
+/// What the bucket has of the partitions that a node leads.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Tier {
+    pub bucket_bytes: u64,
+    pub known_partitions: u64,
+    pub topic_partitions: u64,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]

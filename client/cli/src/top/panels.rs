@@ -261,16 +261,22 @@ fn holders(view: &View) -> Table {
 }
 
 fn topics(view: &View) -> Table {
-    let mut table = table(&["TOPIC", "IN/s", "BYTES", "OUT/s", "BYTES", "ON DISKS"], 1);
+    let has_bucket = view.topics.iter().any(|it| it.bucket_bytes != Some(0));
+    let mut titles = vec!["TOPIC", "IN/s", "BYTES", "OUT/s", "BYTES", "ON DISKS"];
+    titles.extend(has_bucket.then_some("IN BUCKET"));
+
+    let mut table = table(&titles, 1);
     for it in &view.topics {
-        table.row(vec![
+        let mut cells = vec![
             shortened(&it.topic),
             grouped(it.records_in_per_second),
             size(it.bytes_in_per_second),
             grouped(it.records_out_per_second),
             size(it.bytes_out_per_second),
             size(it.size_bytes),
-        ]);
+        ];
+        cells.extend(has_bucket.then(|| or_dash(it.bucket_bytes.map(size))));
+        table.row(cells);
     }
     table
 }

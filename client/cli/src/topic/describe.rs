@@ -163,7 +163,12 @@ async fn describe(
         counted(it, "record")
     });
     let bytes: Option<u64> = partitions.iter().map(Described::size_bytes).sum();
-    let bytes = bytes.map_or("unknown size".to_owned(), size);
+    let mut bytes = bytes.map_or("unknown size".to_owned(), size);
+    if !uploads.is_empty() {
+        let uploaded = tiers::bucket_bytes(&uploads, topic.partitions.len());
+        let uploaded = uploaded.map_or("an unknown size".to_owned(), size);
+        bytes += &format!(" on disk, {uploaded} in the bucket");
+    }
     let mut text = format!("Topic {name}, id {}, {records}, {bytes}\n", topic.id);
     let oldest = partitions.iter().filter_map(|it| it.oldest).min();
     if let Some((oldest, newest)) = oldest.zip(partitions.iter().filter_map(|it| it.newest).max()) {

@@ -22,6 +22,17 @@ pub(super) fn document(state: &TierState) -> Value {
     })
 }
 
+/// The sum over all partitions of a topic, if the leader of each has read the bucket.
+pub(super) fn bucket_bytes(states: &BTreeMap<i32, TierState>, partitions: usize) -> Option<u64> {
+    (0..partitions as i32)
+        .map(|index| known_bytes(states.get(&index)?))
+        .sum()
+}
+
+fn known_bytes(state: &TierState) -> Option<u64> {
+    state.uploaded_end.and(Some(state.bucket_bytes))
+}
+
 /// Empty for a topic that is not tiered.
 pub(super) fn text(states: &BTreeMap<i32, TierState>) -> String {
     if states.is_empty() {
@@ -44,7 +55,7 @@ pub(super) fn text(states: &BTreeMap<i32, TierState>) -> String {
             partition.to_string(),
             it.local_start.to_string(),
             or_dash(it.uploaded_end),
-            size(it.bucket_bytes),
+            or_dash(known_bytes(it).map(size)),
             size(it.lag_bytes),
             or_dash(it.restorable_records),
         ]);

@@ -11,9 +11,9 @@ use highwater_base::mutants::mutant;
 use highwater_base::{Now, Offset};
 use highwater_meta::config::NodeConfig;
 use highwater_meta::{METADATA_PARTITION, METADATA_TOPIC_ID};
-use highwater_ops::figures::tier::{CoreTier, PartitionTier};
+use highwater_ops::figures::tier::{CoreTier, PartitionTier, TopicTier};
 use highwater_store::{LedgerImage, LogId, PartitionKey};
-use highwater_tiering::host::{Config, Done, Input, Output, Tiering};
+use highwater_tiering::host::{Config, Done, Input, Output, Status, Tiering};
 
 use crate::base::message::Message;
 use crate::base::shutdown::Stop;
@@ -233,8 +233,10 @@ impl BucketHost {
                 ("put", requests.put),
                 ("list", requests.list),
                 ("delete", requests.delete),
+                ("credentials", requests.credentials),
             ]
             .into(),
+            node_failed_requests: requests.failed,
             ..CoreTier::default()
         };
         all.disk_seconds_left =
@@ -262,6 +264,18 @@ pub(crate) fn run(cx: &mut Context<'_>, job: highwater_tiering::host::Job) {
             Message::Bucket(Box::new(highwater_tiering::host::fail(job, NO_BUCKET))),
         ),
     }
+}
+
+/// One log's share of its topic. Only a leader has a `status`.
+pub(crate) fn topic_figures(core: &Core, log: LogId, status: Option<&Status>) -> Option<TopicTier> {
+    core.tiers.settings(log)?;
+    let topic = core.image.topic(core.store.key(log)?.topic_id)?;
+    let known = status.filter(|status| status.uploaded_end.is_some());
+    Some(TopicTier {
+        bucket_bytes: known.map_or(0, |status| status.bucket_bytes),
+        known_partitions: known.is_some().into(),
+        topic_partitions: topic.partitions.into(),
+    })
 }
 
 pub(crate) fn partition_figures(core: &Core, log: LogId) -> Option<PartitionTier> {

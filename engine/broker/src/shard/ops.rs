@@ -304,6 +304,7 @@ impl Shard {
             compaction: compaction.map(Into::into),
             transactions: transaction_figures(&self.core, now, log),
             mirror: None,
+            tier: crate::owners::tiering::topic_figures(&self.core, log, tier.as_ref()),
             tier_blocked: tier.as_ref().map_or(0, |it| u64::from(it.is_blocked())),
             tier_failing: tier.map_or(0, |it| u64::from(it.problem.is_some())),
         }

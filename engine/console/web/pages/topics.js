@@ -94,6 +94,16 @@ function topicState(topic) {
   return worst ? badge("warn", worst.name) : badge("good", "healthy");
 }
 
+/**
+ * Unknown until the leader of every partition has read the bucket.
+ * @param {Topic} topic
+ */
+function bucketBytes(topic) {
+  const tiers = topic.nodes.flatMap(({ share }) => share?.tier ?? []);
+  const isWhole = sum(tiers.map((it) => it.known_partitions)) === topic.partitions;
+  return isWhole ? sum(tiers.map((it) => it.bucket_bytes)) : null;
+}
+
 /** @param {View} view */
 export function topicsPage(view) {
   /** @type {{ at: number, rows: Topic[] }} */
@@ -106,7 +116,7 @@ export function topicsPage(view) {
     /**
      * Node by node, because a node's counters begin at its start.
      * @param {Topic} row
-     * @param {keyof Share} name
+     * @param {"bytes_in" | "bytes_out"} name
      */
     const growth = (row, name) => {
       const earlier = earlierRows.get(row.topic)?.nodes;
@@ -127,6 +137,8 @@ export function topicsPage(view) {
         figure("Partitions", (it) => it.partitions),
         ["Replicas", (it) => it.replication_factor, "number"],
         figure("Size of all replicas", (it) => sum(it.nodes.map((it) => it.share?.log_bytes)), bytes),
+        listing.rows.some((it) => it.nodes.some(({ share }) => share?.tier)) &&
+          figure("In the bucket", bucketBytes, bytes),
         figure("In", (it) => growth(it, "bytes_in"), rate),
         figure("Out", (it) => growth(it, "bytes_out"), rate),
       ],
@@ -137,7 +149,8 @@ export function topicsPage(view) {
 
 /** @param {Tier} state */
 function tier(state) {
-  const sizes = `${bytes(state.bucket_bytes)} in the bucket, ${bytes(state.lag_bytes)} not uploaded`;
+  const uploaded = state.uploaded_end == null ? "unknown size" : bytes(state.bucket_bytes);
+  const sizes = `${uploaded} in the bucket, ${bytes(state.lag_bytes)} not uploaded`;
   return [`${sizes}, local from ${state.local_start} `, state.problem && badge("bad", state.problem)];
 }
 

@@ -15,6 +15,24 @@ pub struct PartitionTier {
     pub problem: Option<String>,
 }
 
+/// What the bucket has of the partitions of one topic that are led here.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
+pub struct TopicTier {
+    pub bucket_bytes: u64,
+    /// The partitions in that sum. A leader that has not read the bucket yet does not know its size.
+    pub known_partitions: u64,
+    /// Those of the whole topic.
+    pub topic_partitions: u64,
+}
+
+impl TopicTier {
+    pub(crate) fn add(&mut self, other: &TopicTier) {
+        self.bucket_bytes += other.bucket_bytes;
+        self.known_partitions += other.known_partitions;
+        self.topic_partitions = self.topic_partitions.max(other.topic_partitions);
+    }
+}
+
 /// The checkpoints of the cluster, on its active controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CheckpointFigures {
@@ -60,4 +78,6 @@ pub struct CoreTier {
     pub held_ns: u64,
     /// Of all cores, by operation.
     pub node_requests: BTreeMap<&'static str, u64>,
+    /// Those of them that have failed.
+    pub node_failed_requests: u64,
 }
