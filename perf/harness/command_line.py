@@ -8,9 +8,9 @@ from pathlib import Path
 from kit.binary import existing, target_dir
 
 from . import (
-    builds, client, cluster_command, compaction, console, consume, cutover, durable, fairness,
-    footprint, isolation, kerberos, many_partitions, mirrors, omission, pace, page_commands,
-    polling, queues, report, security, stock_producer, tiering, transactions,
+    bucket_links, builds, client, cluster_command, compaction, console, consume, cutover, durable,
+    fairness, footprint, isolation, kerberos, many_partitions, mirrors, omission, pace,
+    page_commands, polling, queues, report, security, stock_producer, tiering, transactions,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
@@ -22,6 +22,7 @@ SUITES = {
     "pace": (pace, "the precision and memory of `bench replay`"),
     "queues": (queues, "a share group, beside Apache Kafka"),
     "tiering": (tiering, "uploads, reads and moves with a bucket"),
+    "bucket-links": (bucket_links, "slow and throttled links to a bucket, and small objects"),
     "transactions": (transactions, "commits and large groups, beside Apache Kafka"),
     "stock-producer": (stock_producer, "Kafka's ProducerPerformance, beside Apache Kafka"),
     "client": (client, "the Rust client, beside librdkafka"),

@@ -31,14 +31,19 @@ SLOW_DOWN = b"HTTP/1.1 503 Slow Down\r\nContent-Length: 21\r\n\r\n<Code>SlowDown
 
 
 def isolate() -> None:
-    """Installs the store, and leaves this thread and its children only a loopback interface."""
+    """Leaves this thread and its children only a loopback interface."""
     if os.geteuid() != 0:
-        raise RuntimeError("SeaweedFS runs in a network namespace, which needs root")
-    packages.conda_install(PROGRAM, f"seaweedfs={VERSION}")
+        raise RuntimeError("a store runs in a network namespace, which needs root")
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET):
         raise OSError(ctypes.get_errno(), "cannot create a network namespace")
     machine.run("ip", "link", "set", "lo", "up")
     os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
+
+
+def key_file(directory: Path) -> Path:
+    path = directory / "keys"
+    path.write_text(f"AWS_ACCESS_KEY_ID={KEY_ID}\nAWS_SECRET_ACCESS_KEY={SECRET}\n")
+    return path
 
 
 class Proxy(socketserver.ThreadingTCPServer):
@@ -76,14 +81,19 @@ class Proxy(socketserver.ThreadingTCPServer):
         return None
 
     def respond(self, store: socket.socket, client: socket.socket) -> None:
-        buffer = memoryview(bytearray(1 << 20))
-        with contextlib.suppress(OSError):
-            while (size := store.recv_into(buffer)) and random.random() >= self.failing:
+        # A pipe moves the bytes without a copy, which would compete with the node for the CPU.
+        outlet, inlet = os.pipe()
+        with open(outlet, "rb"), open(inlet, "wb"), contextlib.suppress(OSError):
+            capacity = fcntl.fcntl(inlet, fcntl.F_SETPIPE_SZ, 1 << 20)
+            while size := os.splice(store.fileno(), inlet, capacity):
+                if random.random() < self.failing:
+                    break
                 if self.bytes_per_s:
                     now = time.monotonic()
                     self.free_at = due = max(self.free_at, now - 0.01) + size / self.bytes_per_s
                     time.sleep(max(0, due - now))
-                client.sendall(buffer[:size])
+                while size:
+                    size -= os.splice(outlet, client.fileno(), size)
             client.shutdown(socket.SHUT_RDWR)
 
 
@@ -95,8 +105,7 @@ class Store:
 
     def __init__(self, directory: Path) -> None:
         directory.mkdir()
-        self.key_file = directory / "keys"
-        self.key_file.write_text(f"AWS_ACCESS_KEY_ID={KEY_ID}\nAWS_SECRET_ACCESS_KEY={SECRET}\n")
+        self.key_file = key_file(directory)
         (directory / "s3.json").write_text(json.dumps({"identities": [{
             "name": "test", "credentials": [{"accessKey": KEY_ID, "secretKey": SECRET}],
             "actions": ["Admin", "Read", "List", "Write"],
@@ -149,6 +158,7 @@ class Directory:
 @contextlib.contextmanager
 def seaweedfs(directory: Path) -> Iterator[Store]:
     """Start every node after this, in the same thread."""
+    packages.conda_install(PROGRAM, f"seaweedfs={VERSION}")
     isolate()
     with PROGRAM.open("rb") as lock:
         # Its parts talk through sockets with fixed names in /tmp, so two stores would swap objects.

@@ -9,7 +9,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from kit import bucket, hosts, kerberos, packages
+from kit import bucket, hosts, kerberos, packages, stores
 from kit.binary import ROOT
 from kit.refused_calls import SYS_IO_URING_SETUP
 
@@ -219,7 +219,6 @@ APPLICATIONS = (
 NPM = Package("npm", "npm")
 BROWSER = (Package("chromium", "chromium"), NPM, Downloads("Playwright", "browser"))
 IP = Package("ip", "iproute2")
-SEAWEEDFS = (CondaPackage("SeaweedFS", bucket.PROGRAM), Package("curl", "curl"), IP, OWN_PROCESS)
 KERBEROS = Package(str(kerberos.KDC), kerberos.PACKAGES)
 KCAT = Package("kcat", "kcat")
 GO = Package("go", "golang-go")
@@ -227,6 +226,12 @@ NEXTEST, CARGO_DENY = CargoTool("cargo-nextest"), CargoTool("cargo-deny")
 SEMVER_CHECKS, CBINDGEN = CargoTool("cargo-semver-checks"), CargoTool("cbindgen")
 PROMTOOL = UnpackedPromtool("promtool", "prometheus")
 OPENSSL = Package("openssl", "openssl")
+CURL = Package("curl", "curl")
+# Each store takes its process into a network namespace.
+SEAWEEDFS = (CondaPackage("SeaweedFS", bucket.PROGRAM), CURL, IP, OWN_PROCESS)
+MINIO = (CondaPackage("MinIO", stores.MINIO), CURL, OPENSSL, IP, OWN_PROCESS)
+AZURITE = (NPM, Downloads("Azurite", "azurite"), IP, OWN_PROCESS)
+MOCK_STORE = (ROOT_ALREADY, OPENSSL, IP, OWN_PROCESS)
 VALGRIND = Package("valgrind", "valgrind")
 SHELL_TOOLS = (
     Package("jq", "jq"), Package("zsh", "zsh"), Package("fish", "fish"),
