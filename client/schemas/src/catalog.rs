@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use crate::choice::{Choice, Framing, Place};
 use crate::registry::{self, Get, Loaded};
-use crate::schema::{Schema, framed_id};
-use crate::{SCHEMA_BYTES_MAX, SchemaError};
+use crate::schema::{Decoding, Schema, framed_id};
+use crate::{BytesForm, SCHEMA_BYTES_MAX, SchemaError};
 
 /// The cache is emptied at so many entries, or at [`SCHEMA_BYTES_MAX`] of their sources.
 const CACHED_MAX: usize = 1024;
@@ -18,11 +18,14 @@ pub struct Decoded {
     pub format: &'static str,
     /// In the form of a [`Choice`].
     pub schema: String,
+    /// The id in the record, if a file was taken for that schema without any proof.
+    pub assumed_id: Option<i32>,
 }
 
 /// The schemas of one command.
 #[derive(Default)]
 pub struct Catalog {
+    pub bytes: BytesForm,
     registry: Option<Get>,
     cache: BTreeMap<Place, Result<Rc<Loaded>, SchemaError>>,
     cached_bytes: usize,
@@ -106,16 +109,24 @@ impl Catalog {
         let schema = &self.find(place)?.schema;
         let format = schema.format();
         let (json, message) = schema
-            .decode(bytes, is_framed, message.as_deref())
+            .decode(
+                bytes,
+                Decoding {
+                    is_framed,
+                    message: message.as_deref(),
+                    bytes: self.bytes,
+                },
+            )
             .map_err(|why| format!("it does not fit schema {place} ({format}): {why}"))?;
         Ok(Decoded {
             json,
             format,
+            assumed_id: None,
             schema: message.map_or_else(|| place.to_string(), |it| format!("{place}#{it}")),
         })
     }
 
-    /// Decodes with the chosen schema, or else with the one that the framing names. `None` if there is
+    /// Decodes with the schema that the framing names, or else with the chosen one. `None` if there is
     /// neither.
     pub fn decode(
         &mut self,
@@ -123,11 +134,9 @@ impl Catalog {
         choice: Option<&Choice>,
     ) -> Result<Option<Decoded>, SchemaError> {
         match (choice, framed_id(bytes)) {
-            // Avro without framing can begin with a zero too.
-            (Some(choice), Some(_)) if choice.framing != Framing::Absent => self
-                .decode_as(bytes, choice, true)
-                .or_else(|why| self.decode_as(bytes, choice, false).or(Err(why)))
-                .map(Some),
+            (Some(choice), Some(id)) if choice.framing != Framing::Absent => {
+                self.decode_framed(bytes, choice, id).map(Some)
+            }
             (Some(choice), _) => self.decode_as(bytes, choice, false).map(Some),
             (None, Some(id)) if self.registry.is_some() => {
                 self.decode_as(bytes, &Place::Id(id).into(), true).map(Some)
@@ -136,7 +145,49 @@ impl Catalog {
         }
     }
 
-    /// The same for a key. One of eight bytes that does not decode is taken for a number.
+    fn decode_framed(
+        &mut self,
+        bytes: &[u8],
+        choice: &Choice,
+        id: i32,
+    ) -> Result<Decoded, SchemaError> {
+        if choice.framing == Framing::Id(id) {
+            return self.decode_as(bytes, choice, true);
+        }
+
+        // Another version of an Avro schema may fit the bytes, and yet give them to other fields.
+        let own = Choice {
+            message: choice.message.clone(),
+            ..Place::Id(id).into()
+        };
+        let framed = match self.find(&own.place) {
+            Ok(_) => return self.decode_as(bytes, &own, true),
+            Err(outage @ SchemaError::Unavailable(_)) => return Err(outage),
+            Err(_) if choice.is_file() && choice.framing == Framing::Unstated => {
+                self.decode_as(bytes, choice, true).map(|it| Decoded {
+                    assumed_id: Some(id),
+                    ..it
+                })
+            }
+            Err(why) if self.registry.is_some() => Err(why),
+            Err(_) => Err(format!("it names schema {id}, which needs --schema-registry").into()),
+        };
+
+        // Avro without framing can begin with a zero too.
+        match (framed, self.decode_as(bytes, choice, false)) {
+            (Ok(_), Ok(_)) => {
+                let file = &choice.place;
+                Err(
+                    format!("it fits with and without framing; write {file}@{id} or {file}@none")
+                        .into(),
+                )
+            }
+            (Err(_), Ok(plain)) if choice.framing == Framing::Unstated => Ok(plain),
+            (framed, _) => framed,
+        }
+    }
+
+    /// As [`Catalog::decode`], for a key. One of eight bytes that does not decode is taken for a number.
     pub fn decode_key(
         &mut self,
         bytes: &[u8],

@@ -39,6 +39,12 @@ impl From<Place> for Choice {
 }
 
 impl Choice {
+    /// The latest version of a subject.
+    #[must_use]
+    pub fn latest_of(subject: &str) -> Choice {
+        Place::Subject(subject.into(), None).into()
+    }
+
     /// The file of a subject in a directory, if there is one.
     #[must_use]
     pub fn in_directory(directory: &Path, subject: &str) -> Option<Choice> {
@@ -47,6 +53,15 @@ impl Choice {
             .map(|it| directory.join(format!("{subject}.{it}")))
             .find(|it| it.exists())
             .map(|it| Place::File(it).into())
+    }
+
+    /// The same schema with the message of `other`, unless it names one itself.
+    #[must_use]
+    pub fn or_message_of(&self, other: Choice) -> Choice {
+        Choice {
+            message: self.message.clone().or(other.message),
+            ..self.clone()
+        }
     }
 
     /// False if it needs a registry.

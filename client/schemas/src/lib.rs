@@ -22,11 +22,13 @@ mod registry;
 mod schema;
 #[cfg(test)]
 mod tests;
+mod values;
 
 pub use catalog::{Catalog, Decoded};
 pub use choice::Choice;
 pub use registry::Get;
 pub use schema::framed_id;
+pub use values::{BytesForm, hex_bytes};
 
 /// The largest key or value that is decoded.
 pub const RECORD_BYTES_MAX: usize = 4 << 20;
@@ -43,7 +45,7 @@ pub enum SchemaError {
     /// The record or its schema is at fault.
     #[error("{0}")]
     Invalid(String),
-    /// The registry is unreachable or rejects the login, which affects all records.
+    /// The registry is unreachable or denies access, so the record may be intact.
     #[error("{0}")]
     Unavailable(String),
 }

@@ -7,7 +7,7 @@ use highwater_client::file;
 use crate::avro::Avro;
 use crate::json_schema::JsonSchema;
 use crate::protobuf::Protobuf;
-use crate::{RECORD_BYTES_MAX, SCHEMA_BYTES_MAX};
+use crate::{BytesForm, RECORD_BYTES_MAX, SCHEMA_BYTES_MAX};
 
 pub(crate) const EXTENSIONS: [&str; 7] =
     ["avsc", "proto", "desc", "binpb", "pb", "protoset", "json"];
@@ -33,6 +33,15 @@ pub(crate) enum References {
 
 pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     file::decode(&file::read_bytes(path, SCHEMA_BYTES_MAX as u64)?)
+}
+
+/// How one record is read.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Decoding<'a> {
+    pub is_framed: bool,
+    /// Of Protobuf.
+    pub message: Option<&'a str>,
+    pub bytes: BytesForm,
 }
 
 pub(crate) enum Schema {
@@ -78,22 +87,21 @@ impl Schema {
     pub fn decode(
         &self,
         bytes: &[u8],
-        is_framed: bool,
-        message: Option<&str>,
+        how: Decoding<'_>,
     ) -> Result<(String, Option<String>), String> {
         if bytes.len() > RECORD_BYTES_MAX {
             return Err("it has more than 4 MiB".into());
         }
-        let payload = if is_framed {
+        let payload = if how.is_framed {
             &bytes[FRAME_BYTES..]
         } else {
             bytes
         };
         match self {
-            Schema::Avro(it) => Ok((it.decode(payload)?, None)),
+            Schema::Avro(it) => Ok((it.decode(payload, how.bytes)?, None)),
             Schema::Json(_) => Ok((crate::json_schema::decode(payload)?, None)),
             Schema::Protobuf(it) => it
-                .decode(payload, is_framed, message)
+                .decode(payload, how)
                 .map(|(json, name)| (json, Some(name))),
         }
     }

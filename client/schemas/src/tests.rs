@@ -1,5 +1,7 @@
 //! The mapping to JSON, the limits and the cache. `tests/command_line` has real serializers.
 
+mod exact;
+
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -9,16 +11,24 @@ use prost_reflect::prost_types::Any;
 use serde_json::json;
 
 use crate::fuzzing::{check, samples};
-use crate::schema::{References, Schema};
+use crate::schema::{Decoding, References, Schema};
 use crate::{Catalog, SchemaError};
 
 fn parsed(kind: &str, text: &str) -> Schema {
     Schema::parse(kind, text, &References::Listed(Vec::new())).unwrap()
 }
 
+fn framed(message: Option<&str>) -> Decoding<'_> {
+    Decoding {
+        is_framed: true,
+        message,
+        ..Decoding::default()
+    }
+}
+
 fn through(schema: &Schema, json: &str) -> Result<String, String> {
     Ok(schema
-        .decode(&schema.encode(json, Some(1), None)?, true, None)?
+        .decode(&schema.encode(json, Some(1), None)?, framed(None))?
         .0)
 }
 
@@ -140,11 +150,11 @@ fn small_records_cannot_take_the_stack_or_the_memory() {
             r#"{"type": "record", "name": "L", "fields": [{"name": "n", "type": ["null", "L"]}]}"#;
         let list = parsed("AVRO", list);
         assert!(
-            list.decode(&[&[2; 60][..], &[0]].concat(), false, None)
+            list.decode(&[&[2; 60][..], &[0]].concat(), Decoding::default())
                 .is_ok()
         );
         assert!(
-            list.decode(&[2; 100_000], false, None)
+            list.decode(&[2; 100_000], Decoding::default())
                 .unwrap_err()
                 .contains("depth")
         );
@@ -158,7 +168,7 @@ fn small_records_cannot_take_the_stack_or_the_memory() {
         let nulls = parsed("AVRO", r#"{"type": "array", "items": "null"}"#);
         assert!(
             nulls
-                .decode(&[0xfe, 0xff, 0xff, 0x7f, 0], false, None)
+                .decode(&[0xfe, 0xff, 0xff, 0x7f, 0], Decoding::default())
                 .is_err()
         );
         let any = (0..1000).fold(Vec::new(), |value, _| {
@@ -171,7 +181,13 @@ fn small_records_cannot_take_the_stack_or_the_memory() {
         let schema = parsed("PROTOBUF", "message M { optional M m = 1; }");
         assert!(
             schema
-                .decode(&any, false, Some("google.protobuf.Any"))
+                .decode(
+                    &any,
+                    Decoding {
+                        message: Some("google.protobuf.Any"),
+                        ..Decoding::default()
+                    }
+                )
                 .unwrap_err()
                 .contains("levels deep")
         );
@@ -183,8 +199,7 @@ fn small_records_cannot_take_the_stack_or_the_memory() {
                         .into_iter()
                         .chain([16, 0])
                         .collect()),
-                    false,
-                    None
+                    Decoding::default()
                 )
                 .unwrap_err()
                 .contains("recursion")
@@ -272,7 +287,7 @@ fn an_index_finds_its_message_whether_or_not_it_counts_maps() {
     for index in [0, 2] {
         assert_eq!(
             schema
-                .decode(&[0, 0, 0, 0, 1, 4, 0, index], true, None)
+                .decode(&[0, 0, 0, 0, 1, 4, 0, index], framed(None))
                 .unwrap()
                 .1
                 .unwrap(),

@@ -1,22 +1,20 @@
 //! JSON as an Avro value. It descends through the text, so that no number is rounded on the way.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 
-use apache_avro::schema::{DecimalSchema, NamesRef, RecordSchema, UnionSchema};
+use apache_avro::schema::{DecimalSchema, NamesRef, RecordSchema, UnionSchema, UuidSchema};
 use apache_avro::types::Value;
 use apache_avro::{BigDecimal, Decimal, Duration, Schema};
-use base64::prelude::{BASE64_STANDARD, Engine};
-use serde_json::value::RawValue;
 
 use super::times::Unit;
 use super::{DEFAULT, DIGITS_MAX, LEVELS_MAX, defined, is_tagged, type_name};
 use crate::reason;
+use crate::values::{
+    Float, Members, bytes_of, exact_float, is_unbounded, items_of, members_of, string_of, validated,
+};
 
 /// Values that are tried for one record. Nested unions could take exponential time.
 const STEPS_MAX: usize = 1 << 20;
-
-type Members<'a> = BTreeMap<String, &'a RawValue>;
 
 #[derive(Clone, Copy)]
 struct Converter<'a> {
@@ -28,15 +26,13 @@ struct Converter<'a> {
 }
 
 pub(super) fn convert(json: &str, schema: &Schema, names: &NamesRef<'_>) -> Result<Value, String> {
-    let json: &RawValue =
-        serde_json::from_str(json).map_err(|why| format!("it is no JSON: {why}"))?;
     Converter {
         names,
         steps: &Cell::new(0),
         level: 0,
         is_default: false,
     }
-    .value(json.get(), schema)
+    .value(validated(json)?, schema)
     .map_err(reason)
 }
 
@@ -78,6 +74,9 @@ fn mismatch(json: &str, schema: &Schema) -> String {
             "a decimal of {} digits, {} of them after the point",
             it.precision, it.scale
         ),
+        Schema::Float | Schema::Double => {
+            format!("a number whose digits a {} holds", type_name(schema))
+        }
         Schema::Bytes => "base64".into(),
         Schema::Fixed(it) => format!("{} bytes in base64", it.size),
         _ if let Some(example) = Unit::of(schema).and_then(|it| it.text(1)) => {
@@ -88,21 +87,38 @@ fn mismatch(json: &str, schema: &Schema) -> String {
     format!("{json:.60} is not {expected}")
 }
 
+/// Whether a branch takes a plain value as it is, instead of reading it as bytes, a time or a narrow float.
+fn is_literal(json: &str, branch: &Schema) -> bool {
+    match json.starts_with('"') {
+        true => matches!(
+            branch,
+            Schema::String | Schema::Enum(_) | Schema::Uuid(UuidSchema::String)
+        ),
+        false => !matches!(branch, Schema::Float) && Unit::of(branch).is_none(),
+    }
+}
+
 impl Converter<'_> {
+    /// A default is rounded, as every other reader of the schema does.
+    fn float<F: Float>(self, text: &str) -> Option<F> {
+        if self.is_default {
+            text.parse().ok()
+        } else {
+            exact_float(text)
+        }
+    }
+
     fn scalar(self, json: &str, schema: &Schema) -> Option<Value> {
-        let string = json
-            .starts_with('"')
-            .then(|| serde_json::from_str::<String>(json).ok())
-            .flatten();
+        let string = string_of(json);
         let text = string.as_deref();
         let bytes = || {
             if self.is_default {
                 text?.chars().map(|it| u8::try_from(it).ok()).collect()
             } else {
-                BASE64_STANDARD.decode(text?).ok()
+                bytes_of(text?)
             }
         };
-        let unbounded = text.filter(|it| ["NaN", "Infinity", "-Infinity"].contains(it));
+        let number = text.filter(|it| is_unbounded(it)).unwrap_or(json);
         let time = || {
             json.parse()
                 .ok()
@@ -115,20 +131,8 @@ impl Converter<'_> {
             _ if matches!(schema, Schema::Long) || Unit::of(schema).is_some() => {
                 Value::Long(time()?)
             }
-            Schema::Float => Value::Float(
-                unbounded
-                    .unwrap_or(json)
-                    .parse()
-                    .ok()
-                    .filter(|it: &f32| it.is_finite() || unbounded.is_some())?,
-            ),
-            Schema::Double => Value::Double(
-                unbounded
-                    .unwrap_or(json)
-                    .parse()
-                    .ok()
-                    .filter(|it: &f64| it.is_finite() || unbounded.is_some())?,
-            ),
+            Schema::Float => Value::Float(self.float(number)?),
+            Schema::Double => Value::Double(self.float(number)?),
             Schema::String => Value::String(string?),
             Schema::Bytes => Value::Bytes(bytes()?),
             Schema::Fixed(it) => {
@@ -138,6 +142,10 @@ impl Converter<'_> {
                 it.symbols.iter().position(|it| Some(&it[..]) == text)? as u32,
                 string?,
             ),
+            // The library would write it in lowercase and with hyphens.
+            Schema::Uuid(UuidSchema::String) => {
+                Value::String(string.filter(|it| it.parse::<apache_avro::Uuid>().is_ok())?)
+            }
             Schema::Uuid(_) => Value::Uuid(text?.parse().ok()?),
             Schema::Decimal(_) if self.is_default => Value::Decimal(Decimal::new(bytes()?).ok()?),
             Schema::Decimal(it) => {
@@ -159,12 +167,12 @@ impl Converter<'_> {
         let fields = schema.fields.iter().map(|it| {
             let value = match (members.remove(&it.name), it.custom_attributes.get(DEFAULT)) {
                 (Some(json), _) => self.value(json.get(), &it.schema),
-                (None, Some(default)) => Converter {
+                (None, Some(serde_json::Value::String(default))) => Converter {
                     is_default: true,
                     ..self
                 }
-                .value(&default.to_string(), &it.schema),
-                (None, None) => Err("it is missing, and has no default".into()),
+                .value(default, &it.schema),
+                (None, _) => Err("it is missing, and has no default".into()),
             };
             Ok((
                 it.name.clone(),
@@ -174,13 +182,13 @@ impl Converter<'_> {
         fields.collect::<Result<_, _>>().map(Value::Record)
     }
 
-    /// Takes `{"TYPE": value}`, and a plain value for the first branch that it fits.
+    /// Takes `{"TYPE": value}`, and a plain value for the most literal branch that holds it.
     fn union(self, json: &str, union: &UnionSchema) -> Result<Value, Option<String>> {
         let branches = || (0..).zip(union.variants());
         let convert =
             |json, (index, branch)| Ok(Value::Union(index, Box::new(self.value(json, branch)?)));
         let tagged = || {
-            let mut members: Members<'_> = serde_json::from_str(json).ok()?;
+            let mut members = members_of(json).ok()?;
             let (name, inner) = members.pop_first().filter(|_| members.is_empty())?;
             Some(convert(
                 inner.get(),
@@ -188,8 +196,18 @@ impl Converter<'_> {
             ))
         };
         if is_tagged(union) {
-            return tagged()
-                .unwrap_or_else(|| branches().find_map(|it| convert(json, it).ok()).ok_or(None));
+            return tagged().unwrap_or_else(|| {
+                let mut ranked = Vec::from_iter(branches());
+                // A default belongs to the first branch that it fits.
+                if !self.is_default {
+                    ranked
+                        .sort_by_key(|(_, branch)| !is_literal(json, defined(branch, self.names)));
+                }
+                ranked
+                    .into_iter()
+                    .find_map(|it| convert(json, it).ok())
+                    .ok_or(None)
+            });
         }
         let branch = branches()
             .find(|(_, it)| matches!(it, Schema::Null) == (json == "null"))
@@ -205,19 +223,22 @@ impl Converter<'_> {
         }
         let schema = defined(schema, self.names);
         let wrong = || mismatch(json, schema);
-        let members = || serde_json::from_str::<Members<'_>>(json).map_err(|_| wrong());
         match schema {
-            Schema::Record(it) => self.record(members()?, it),
+            Schema::Record(it) => self.record(members_of(json)?, it),
             Schema::Union(it) => self
                 .union(json, it)
                 .map_err(|why| why.unwrap_or_else(wrong)),
-            Schema::Map(it) => members()?
+            Schema::Map(it) => members_of(json)?
                 .into_iter()
-                .map(|(key, json)| Ok((key, self.value(json.get(), &it.types)?)))
+                .map(|(key, json)| {
+                    let value = self
+                        .value(json.get(), &it.types)
+                        .map_err(|why| format!("{key:?}: {why}"))?;
+                    Ok((key, value))
+                })
                 .collect::<Result<_, _>>()
                 .map(Value::Map),
-            Schema::Array(it) => serde_json::from_str::<Vec<&RawValue>>(json)
-                .map_err(|_| wrong())?
+            Schema::Array(it) => items_of(json)?
                 .iter()
                 .map(|json| self.value(json.get(), &it.items))
                 .collect::<Result<_, _>>()

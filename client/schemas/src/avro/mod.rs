@@ -1,6 +1,7 @@
 //! Avro. The library reads and writes the bytes, and this module maps its values to readable JSON.
 
 mod from_json;
+mod lenient;
 mod times;
 mod to_json;
 
@@ -11,13 +12,13 @@ use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::{NamesRef, ResolvedSchema};
 use apache_avro::writer::datum::GenericDatumWriter;
 use apache_avro::{Schema, util};
-use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use self::lenient::{DEFAULT, document};
 use crate::output::json_of;
 use crate::schema::{References, read_text};
-use crate::{DEPTH_MAX, REFERENCES_MAX, reason};
+use crate::{BytesForm, DEPTH_MAX, REFERENCES_MAX, reason};
 
 /// The library's memory for one decoded value.
 const VALUE_BYTES_MAX: usize = 32 << 20;
@@ -25,28 +26,18 @@ const VALUE_BYTES_MAX: usize = 32 << 20;
 const LEVELS_MAX: usize = 3 * DEPTH_MAX;
 /// Of a decimal, before or after its point.
 const DIGITS_MAX: u64 = 1000;
-/// Holds a field's default. The library rejects invalid defaults, which registries accept.
-const DEFAULT: &str = "unchecked-default";
 
-/// A record with a field for each reference, and the schema itself as the last field.
-pub(crate) struct Avro(Schema);
-
-fn hide_defaults(schema: &mut Value) {
-    match schema {
-        Value::Array(all) => all.iter_mut().for_each(hide_defaults),
-        Value::Object(it) => {
-            let default = it.remove("default");
-            it.values_mut().for_each(hide_defaults);
-            it.extend(default.map(|it| (DEFAULT.into(), it)));
-        }
-        _ => {}
-    }
+/// Each is a record with a field for each reference, and the schema itself as the last field.
+pub(crate) struct Avro {
+    reading: Box<Schema>,
+    writing: Box<Schema>,
 }
 
-fn document(text: &str) -> Result<Value, String> {
-    let mut schema = serde_json::from_str(text).map_err(reason)?;
-    hide_defaults(&mut schema);
-    Ok(schema)
+fn root_of(whole: &Schema) -> &Schema {
+    let Schema::Record(whole) = whole else {
+        unreachable!("it was parsed from a record")
+    };
+    &whole.fields[whole.fields.len() - 1].schema
 }
 
 /// The schema of this full name among the `.avsc` files beside `file`.
@@ -98,6 +89,7 @@ fn is_tagged(union: &apache_avro::schema::UnionSchema) -> bool {
 
 impl Avro {
     pub fn parse(text: &str, references: &References) -> Result<Avro, String> {
+        lenient::accept_any_name();
         util::max_allocation_bytes(VALUE_BYTES_MAX);
         util::max_decode_recursion_depth(LEVELS_MAX);
         let mut all = Vec::new();
@@ -116,12 +108,19 @@ impl Avro {
                 .zip(0..)
                 .map(|(it, at)| json!({"name": format!("f{at}"), "type": it}));
             let fields = Value::from_iter(fields);
-            let whole = json!({"type": "record", "name": "__references", "fields": fields});
+            let mut whole = json!({"type": "record", "name": "__references", "fields": fields});
             match (
-                Schema::parse(whole).map_err(apache_avro::Error::into_details),
+                Schema::parse(whole.clone()).map_err(apache_avro::Error::into_details),
                 references,
             ) {
-                (Ok(it), _) => return Ok(Avro(it)),
+                (Ok(writing), _) => {
+                    lenient::read_uuids_as_text(&mut whole);
+                    let reading = Schema::parse(whole).map_err(reason)?.into();
+                    return Ok(Avro {
+                        reading,
+                        writing: writing.into(),
+                    });
+                }
                 (Err(Details::ParsePrimitive(name)), References::Beside(file)) => {
                     let found = sibling(file, &name).ok_or_else(|| {
                         format!("no .avsc file in its directory defines the type {name}")
@@ -140,20 +139,13 @@ impl Avro {
         ))
     }
 
-    fn root(&self) -> &Schema {
-        let Schema::Record(whole) = &self.0 else {
-            unreachable!("it was parsed from a record")
-        };
-        &whole.fields[whole.fields.len() - 1].schema
-    }
-
-    pub fn decode(&self, mut payload: &[u8]) -> Result<String, String> {
-        let schema = self.root();
+    pub fn decode(&self, mut payload: &[u8], bytes: BytesForm) -> Result<String, String> {
+        let schema = root_of(&self.reading);
         // Confluent's serializers write these without their length.
         if let Schema::Bytes = schema {
-            return json_of(|out| BASE64_STANDARD.encode(payload).serialize(out));
+            return json_of(|out| bytes.text(payload).serialize(out));
         }
-        let resolved = ResolvedSchema::new(&self.0).map_err(reason)?;
+        let resolved = ResolvedSchema::new(&self.reading).map_err(reason)?;
         let reader = GenericDatumReader::builder(schema)
             .resolved_writer_schemata(resolved.clone())
             .build()
@@ -170,19 +162,20 @@ impl Avro {
                 value,
                 schema,
                 names: resolved.get_names(),
+                bytes,
             }
             .serialize(out)
         })
     }
 
     pub fn encode(&self, json: &str, out: &mut Vec<u8>) -> Result<(), String> {
-        let resolved = ResolvedSchema::new(&self.0).map_err(reason)?;
-        let value = from_json::convert(json, self.root(), resolved.get_names())?;
+        let resolved = ResolvedSchema::new(&self.writing).map_err(reason)?;
+        let value = from_json::convert(json, root_of(&self.writing), resolved.get_names())?;
         if let apache_avro::types::Value::Bytes(bytes) = value {
             out.extend(bytes);
             return Ok(());
         }
-        let writer = GenericDatumWriter::builder(self.root())
+        let writer = GenericDatumWriter::builder(root_of(&self.writing))
             .resolved_schemata(resolved)
             .validate(false)
             .build()

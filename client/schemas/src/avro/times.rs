@@ -3,6 +3,7 @@
 use apache_avro::Schema;
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
+use jiff::fmt::temporal::Pieces;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 const DAY_NS: i128 = 86_400_000_000_000;
@@ -54,9 +55,16 @@ impl Unit {
         }
     }
 
-    /// `None` also if the text is finer than the unit.
+    /// `None` also if the text is finer than the unit, or has a leap second or an offset that would be dropped.
     pub fn number(&self, text: &str) -> Option<i64> {
+        if text.contains(":60") {
+            return None;
+        }
+
         let civil = |text: &str| {
+            Pieces::parse(text)
+                .ok()
+                .filter(|pieces| pieces.offset().is_none())?;
             Some(
                 text.parse::<DateTime>()
                     .ok()?

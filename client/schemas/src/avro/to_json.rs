@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use apache_avro::schema::NamesRef;
 use apache_avro::types::Value;
 use apache_avro::{BigDecimal, Schema};
-use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::ser::{Error, Serialize, Serializer};
 
 use super::times::Unit;
 use super::{DIGITS_MAX, defined, type_name};
+use crate::values::{BytesForm, write_float};
 
 pub(super) struct Typed<'a> {
     pub value: &'a Value,
     pub schema: &'a Schema,
     pub names: &'a NamesRef<'a>,
+    pub bytes: BytesForm,
 }
 
 fn decimal<S: Serializer>(number: &BigDecimal, out: S) -> Result<S::Ok, S::Error> {
@@ -24,6 +25,10 @@ fn decimal<S: Serializer>(number: &BigDecimal, out: S) -> Result<S::Ok, S::Error
         return Err(Error::custom(format!(
             "a decimal has more than {DIGITS_MAX} digits"
         )));
+    }
+    // Zeros in place of the exponent would change the scale.
+    if scale < 0 {
+        return out.collect_str(&format_args!("{digits}e{}", -scale));
     }
     out.serialize_str(&number.to_plain_string())
 }
@@ -35,16 +40,12 @@ fn integer<S: Serializer>(number: i64, schema: &Schema, out: S) -> Result<S::Ok,
     }
 }
 
-fn unbounded(number: f64) -> String {
-    number.to_string().replace("inf", "Infinity")
-}
-
 impl Serialize for Typed<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         let typed = |value, schema| Typed {
             value,
             schema,
-            names: self.names,
+            ..*self
         };
         match (self.value, defined(self.schema, self.names)) {
             (Value::Null, _) => out.serialize_unit(),
@@ -63,13 +64,9 @@ impl Serialize for Typed<'_> {
                 | Value::LocalTimestampNanos(it),
                 schema,
             ) => integer(*it, schema, out),
-            (Value::Float(it), _) if it.is_finite() => out.serialize_f32(*it),
-            (Value::Double(it), _) if it.is_finite() => out.serialize_f64(*it),
-            (Value::Float(it), _) => out.serialize_str(&unbounded((*it).into())),
-            (Value::Double(it), _) => out.serialize_str(&unbounded(*it)),
-            (Value::Bytes(it) | Value::Fixed(_, it), _) => {
-                out.serialize_str(&BASE64_STANDARD.encode(it))
-            }
+            (Value::Float(it), _) => write_float(*it, out),
+            (Value::Double(it), _) => write_float(*it, out),
+            (Value::Bytes(it) | Value::Fixed(_, it), _) => out.serialize_str(&self.bytes.text(it)),
             (Value::String(it) | Value::Enum(_, it), _) => out.serialize_str(it),
             (Value::Uuid(it), _) => out.collect_str(it),
             (Value::Decimal(it), Schema::Decimal(schema)) => decimal(

@@ -121,23 +121,22 @@ fn add(
                 "{name} imports itself, or there are more than {REFERENCES_MAX} imports"
             ));
         }
-        add(
-            pool,
-            parse(name, &source_of(name, references)?)?,
-            references,
-            seen,
-        )?;
+        let import = match DescriptorPool::global().get_file_by_name(name) {
+            Some(known) => known.file_descriptor_proto().clone(),
+            None => parse(name, &source_of(name, references)?)?,
+        };
+        add(pool, import, references, seen)?;
     }
     pool.add_file_descriptor_proto(file).map_err(reason)
 }
 
 pub(super) fn compile(text: &str, references: &References) -> Result<FileDescriptor, String> {
-    let mut pool = DescriptorPool::global();
-    add(
-        &mut pool,
-        parse(ROOT, text)?,
-        references,
-        &mut BTreeSet::new(),
-    )?;
+    let file = parse(ROOT, text)?;
+    // A serializer registers a well-known type like any other, and it would collide with the built-in one.
+    let mut pool = match file.package() {
+        "google.protobuf" => DescriptorPool::new(),
+        _ => DescriptorPool::global(),
+    };
+    add(&mut pool, file, references, &mut BTreeSet::new())?;
     Ok(pool.get_file_by_name(ROOT).expect("it was added"))
 }

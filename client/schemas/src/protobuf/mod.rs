@@ -1,22 +1,24 @@
 //! Protobuf, in its standard JSON mapping.
+//!
+//! The library compiles schemas and parses messages. Its own mapping is not used, because that rounds
+//! doubles, and drops unknown fields and the sign of a zero.
 
+mod from_json;
 mod imports;
+mod scalars;
+mod shape;
+mod to_json;
 
 use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::prost_types::FileDescriptorSet;
-use prost_reflect::{
-    DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor, SerializeOptions,
-};
+use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor};
+use serde::Serialize;
 
 use crate::output::json_of;
-use crate::schema::References;
+use crate::schema::{Decoding, References};
+use crate::values::validated;
 use crate::{DEPTH_MAX, reason};
-
-/// Names as in the schema, and zeros too, so that a filter finds them.
-const OPTIONS: SerializeOptions = SerializeOptions::new()
-    .use_proto_field_name(true)
-    .skip_default_fields(false);
 
 pub(crate) struct Protobuf(FileDescriptor);
 
@@ -33,6 +35,23 @@ fn read_indexes(bytes: &mut &[u8]) -> Option<Vec<usize>> {
         count @ ..=DEPTH_MAX => (0..count).map(|_| next()).collect(),
         _ => None,
     }
+}
+
+/// Some serializers count the implicit messages of maps, and some do not. So there may be two results.
+fn messages_at(file: &FileDescriptor, indexes: &[usize]) -> Vec<MessageDescriptor> {
+    let find = |counts_maps: bool| {
+        indexes[1..]
+            .iter()
+            .try_fold(file.messages().nth(indexes[0])?, |parent, index| {
+                let mut counted = parent
+                    .child_messages()
+                    .filter(|it| counts_maps || !it.is_map_entry());
+                counted.nth(*index).filter(|it| !it.is_map_entry())
+            })
+    };
+    let mut found = Vec::from_iter([true, false].into_iter().filter_map(find));
+    found.dedup();
+    found
 }
 
 impl Protobuf {
@@ -79,45 +98,52 @@ impl Protobuf {
             })
     }
 
-    fn message_at(&self, indexes: &[usize]) -> Option<MessageDescriptor> {
-        indexes[1..]
-            .iter()
-            .try_fold(self.0.messages().nth(indexes[0])?, |parent, index| {
-                // Some serializers count the implicit messages of maps, and some do not.
-                let counted = parent
-                    .child_messages()
-                    .nth(*index)
-                    .filter(|it| !it.is_map_entry());
-                counted.or_else(|| {
-                    parent
-                        .child_messages()
-                        .filter(|it| !it.is_map_entry())
-                        .nth(*index)
-                })
-            })
+    /// The message that a framing names. A `name` decides only between those that it may mean.
+    fn framed_message(
+        &self,
+        indexes: &[usize],
+        name: Option<&str>,
+    ) -> Result<MessageDescriptor, String> {
+        if let Some(wanted) = name.and_then(|name| self.message(Some(name)).ok())
+            && messages_at(&wanted.parent_file(), indexes).contains(&wanted)
+        {
+            return Ok(wanted);
+        }
+
+        match &messages_at(&self.0, indexes)[..] {
+            [] => Err(format!(
+                "the schema has no message at the indexes {indexes:?}"
+            )),
+            [only] => Ok(only.clone()),
+            [first, second, ..] => Err(format!(
+                "its framing may mean {} or {}; add #MESSAGE to the name of the schema",
+                first.full_name(),
+                second.full_name()
+            )),
+        }
     }
 
-    /// A name overrides the indexes of the framing.
     pub fn decode(
         &self,
         mut payload: &[u8],
-        is_framed: bool,
-        name: Option<&str>,
+        how: Decoding<'_>,
     ) -> Result<(String, String), String> {
-        let indexes = is_framed
-            .then(|| read_indexes(&mut payload).ok_or("its message indexes are invalid"))
-            .transpose()?;
-        let descriptor = match (indexes, name) {
-            (Some(indexes), None) => self
-                .message_at(&indexes)
-                .ok_or_else(|| format!("the schema has no message at the indexes {indexes:?}"))?,
-            _ => self.message(name)?,
+        let descriptor = if how.is_framed {
+            let indexes = read_indexes(&mut payload).ok_or("its message indexes are invalid")?;
+            self.framed_message(&indexes, how.message)?
+        } else {
+            self.message(how.message)?
         };
-        let message = DynamicMessage::decode(descriptor.clone(), payload).map_err(reason)?;
-        Ok((
-            json_of(|out| message.serialize_with_options(out, &OPTIONS))?,
-            descriptor.full_name().to_owned(),
-        ))
+
+        let message = &DynamicMessage::decode(descriptor.clone(), payload).map_err(reason)?;
+        let json = json_of(|out| {
+            to_json::Shown {
+                message,
+                bytes: how.bytes,
+            }
+            .serialize(out)
+        })?;
+        Ok((json, descriptor.full_name().to_owned()))
     }
 
     pub fn encode(
@@ -151,9 +177,7 @@ impl Protobuf {
                 encode_varint(2 * number, out);
             }
         }
-        let mut input = serde_json::Deserializer::from_str(json);
-        let message = DynamicMessage::deserialize(descriptor, &mut input).map_err(reason)?;
-        input.end().map_err(reason)?;
-        message.encode(out).map_err(reason)
+        out.extend(from_json::message(&descriptor, validated(json)?, 0).map_err(reason)?);
+        Ok(())
     }
 }
