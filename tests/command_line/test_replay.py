@@ -8,6 +8,7 @@ import signal
 import subprocess
 import time
 from argparse import Namespace
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -109,3 +110,46 @@ def test_an_interrupted_replay_reports_and_removes_its_topic(args: Namespace) ->
             (series,) = json.loads(process.communicate()[0])["runs"][0]["series"]
         assert process.returncode == 130 and 0 < series["records"] < RECORDS, series
         assert "highwater-bench" not in command(node, "topic", "list")
+
+
+def store(node: Highwater, topic: str, times: Iterable[int]) -> None:
+    """Each value is its timestamp, in milliseconds after the first."""
+    command(node, "topic", "create", topic, "--config=retention.ms=-1")
+    records = "".join(json.dumps({"timestamp": FIRST_MS + it, "value": it}) for it in times)
+    commands.output(node.binary, "produce", topic, "--json", address=node.address, stdin=records)
+
+
+def test_wrong_clocks_neither_start_nor_end_a_range(args: Namespace) -> None:
+    with running(args) as node:
+        store(node, "day", (it + 600_000 * (it in (5, 150)) for it in range(20_000)))
+        span = f"--offset=@{FIRST_MS + 100}:{FIRST_MS + 200}"
+        expected = [str(it) for it in range(100, 200) if it != 150]
+
+        read = commands.run(args.binary, "consume", "day", span, address=node.address)
+        assert read.stdout.split() == expected and "out of order" in read.stderr
+        replay(node, "--source-topic=day", span, "--topic=copy")
+        assert contents(node, "copy", "%s") == expected
+
+
+def test_topics_are_merged_by_time_into_their_own_targets(args: Namespace) -> None:
+    with running(args) as node:
+        store(node, "quotes", [0, 300])
+        store(node, "trades", [150])
+        found = replay(node, "--source-topic=trades,quotes", "--topic-prefix=test-")
+        assert not found["replay"]["out_of_order"]
+        assert contents(node, "test-quotes", "%s") == ["0", "300"]
+        assert contents(node, "test-trades", "%s") == ["150"]
+
+        onto_itself = ("bench", "replay", "--source-topic=trades,quotes", "--topic-prefix=")
+        assert "both the source and the target" in command(node, *onto_itself, code=1)
+
+
+def test_records_that_the_target_rejects_are_a_failure(args: Namespace) -> None:
+    with running(args) as node:
+        store(node, "day", range(20))
+        # A compacted topic takes no record without a key.
+        target = ("--quiet", "--topic-config=cleanup.policy=compact")
+        said = command(node, "bench", "replay", "--source-topic=day", *target, code=1)
+        assert "20 of 20 records were not delivered" in said
+        load = ("bench", "produce", "--rate=100", "--seconds=1", "--warm-up-seconds=0")
+        assert "no key" in command(node, *load, *target, code=1)

@@ -26,6 +26,7 @@ pub mod record_json;
 pub mod schemas;
 mod settings;
 pub mod text_file;
+pub mod time_range;
 pub mod timeline;
 pub mod watch;
 

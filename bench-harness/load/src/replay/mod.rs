@@ -6,18 +6,17 @@
 mod periods;
 mod sender;
 mod source;
+mod targets;
 
 use std::path::PathBuf;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use clap::Args;
-use highwater_bench_report::{Broker, Report, Setting};
+use highwater_bench_report::{Broker, Report, Series, Setting};
 use highwater_cli_base::CommandError;
 use highwater_cli_base::interrupt::Interrupt;
 use highwater_cli_base::position::Span;
 use highwater_cli_base::timeline::{Timing, speed};
-use highwater_client::calls::{CreateTopic, OffsetSpec};
-use highwater_client::driver::Client;
 use highwater_client::driver::on_monoio::block_on;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
@@ -27,8 +26,7 @@ use crate::arguments::CommonArguments;
 use crate::clock::wall_ns;
 use crate::progress::Shown;
 use crate::recorder::SeriesKind;
-use crate::reporting::{add_warnings, machine, print_line, read_baseline, settings_of, show};
-use crate::topic;
+use crate::reporting::{add_warnings, machine, read_baseline, settings_of, show};
 use crate::worker::{connect_to, in_words, no_timer};
 
 /// Seconds of progress that wait to be shown.
@@ -38,6 +36,7 @@ const NICENESS: i32 = 10;
 #[command(after_help = "Examples:
   highwater bench replay --source-topic trades -o @2026-03-02T08:00:00Z:9h --speed 2
   highwater bench replay --source-topic trades --source-profile production --profile test --topic trades
+  highwater bench replay --source-topic trades,quotes --topic-prefix test-
   highwater bench replay --file day.raw --time-header sent-ns --report-dir report
 
 Keys, values, headers and partitions are kept, and aborted records are left out. Ctrl-C ends the replay
@@ -45,6 +44,9 @@ with a report.")]
 pub struct ReplayArguments {
     #[command(flatten)]
     common: CommonArguments,
+    /// Send each topic to its own target, whose name begins with this. It may be empty for another cluster.
+    #[arg(long, value_name = "PREFIX", conflicts_with = "topic")]
+    topic_prefix: Option<String>,
     /// How many times as fast as the original, from 0.1 to 100.
     #[arg(long, value_name = "FACTOR", default_value = "1", value_parser = speed)]
     speed: f64,
@@ -60,9 +62,14 @@ pub struct ReplayArguments {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Source")]
 struct SourceArguments {
-    /// The topic to read.
-    #[arg(long, value_name = "NAME", required_unless_present = "file")]
-    source_topic: Option<String>,
+    /// The topics to read, like trades,quotes. They are merged by time.
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_delimiter = ',',
+        required_unless_present = "file"
+    )]
+    source_topic: Vec<String>,
     /// The range, as for `consume`: FROM:TO, each an offset, -N, +N or @WHEN. Default: all existing
     /// records.
     #[arg(short, long, value_name = "POSITION", allow_hyphen_values = true)]
@@ -97,8 +104,7 @@ impl ReplayArguments {
         settings_of(&[
             (
                 "source",
-                file.or(self.source.source_topic.clone())
-                    .unwrap_or_default(),
+                file.unwrap_or_else(|| self.source.source_topic.join(", ")),
             ),
             ("speed", self.speed.to_string()),
             (
@@ -123,40 +129,6 @@ impl ReplayArguments {
     }
 }
 
-/// Creates the target unless it exists, and connects to its leaders.
-async fn prepare(
-    client: &Client,
-    arguments: &ReplayArguments,
-    source: &Source,
-    name: &str,
-) -> Result<(), String> {
-    if arguments.source.source_topic.as_deref() == Some(name)
-        && source.cluster_id == client.with_metadata(|it| it.cluster_id().map(String::from))
-    {
-        return Err(format!(
-            "{name} is both the source and the target; choose another --topic or cluster"
-        ));
-    }
-    let wanted = CreateTopic {
-        name: name.to_owned(),
-        partitions: source.partitions,
-        replication_factor: arguments.common.replication_factor,
-        configs: arguments.common.topic_configs.clone(),
-    };
-    let partitions = topic::ensure(client, &wanted).await?;
-    if partitions < source.partitions {
-        return Err(format!(
-            "the source has {} partitions, but {name} has {partitions}; add some, or name a new --topic",
-            source.partitions
-        ));
-    }
-    client
-        .list_offsets(name, OffsetSpec::End)
-        .await
-        .map(drop)
-        .map_err(in_words)
-}
-
 /// Lowers this thread's priority, and keeps it off the sender's CPU unless there is no other.
 fn yield_to_sender(flags: &CommonArguments) {
     let _ = rustix::process::nice(NICENESS);
@@ -171,7 +143,7 @@ fn yield_to_sender(flags: &CommonArguments) {
 /// The work of the sending thread.
 async fn send(
     arguments: &ReplayArguments,
-    topic: &str,
+    names: &[String],
     source: Source,
     pieces: SyncSender<Piece>,
 ) -> Result<(Broker, Ended), String> {
@@ -188,17 +160,11 @@ async fn send(
     let (bootstrap, security) = flags.connect.target().map_err(in_words)?;
     let client = connect_to(&bootstrap, &security).await?;
     let interrupt = Interrupt::catch().map_err(|it| it.to_string())?;
-    prepare(&client, arguments, &source, topic).await?;
-    let ended = Sender::new(&client, arguments, topic, pieces)
+    targets::prepare(&client, arguments, &source, names).await?;
+    let ended = Sender::new(&client, arguments, names, pieces)
         .run(source, &interrupt)
         .await;
-    if flags.topic.is_none()
-        && let Err(why) = topic::remove(&client, topic).await
-    {
-        print_line(&format!(
-            "highwater: the topic {topic} is still there: {why}"
-        ));
-    }
+    targets::tidy_up(&client, arguments, names).await;
     let brokers = client.with_metadata(|it| it.brokers().count());
     Ok((
         Broker {
@@ -221,15 +187,12 @@ pub fn run(arguments: &ReplayArguments) -> Result<(), CommandError> {
         .map_err(CommandError::Usage)?;
     let source = Source::open(arguments)?;
     let started_ms = wall_ns() / 1_000_000;
-    let topic = flags
-        .topic
-        .clone()
-        .unwrap_or_else(|| format!("highwater-bench-{started_ms}"));
+    let names = targets::names(arguments, &source, started_ms)?;
     let (reporter, pieces) = sync_channel(PIECES_MAX);
     let machine = machine(started_ms as i64, 1);
     let mut intervals = periods::Intervals::default();
     let sent = std::thread::scope(|scope| {
-        let sender = scope.spawn(|| block_on(send(arguments, &topic, source, reporter)));
+        let sender = scope.spawn(|| block_on(send(arguments, &names, source, reporter)));
         yield_to_sender(flags);
         let mut shown = Shown::new(flags.quiet);
         for piece in pieces {
@@ -261,7 +224,7 @@ pub fn run(arguments: &ReplayArguments) -> Result<(), CommandError> {
         title: "replay".into(),
         broker,
         client: machine,
-        settings: arguments.settings(&topic),
+        settings: arguments.settings(&targets::listed(&names)),
         runs: vec![run],
         knee: None,
         warnings: Vec::new(),
@@ -269,5 +232,17 @@ pub fn run(arguments: &ReplayArguments) -> Result<(), CommandError> {
     };
     add_warnings(&mut report, seen, flags);
     show(&report, flags).map_err(CommandError::Failed)?;
-    outcome
+    outcome.and_then(|()| require_delivery(&report.runs[0].series[0]))
+}
+
+fn require_delivery(sent: &Series) -> Result<(), CommandError> {
+    if sent.errors == 0 {
+        return Ok(());
+    }
+    Err(CommandError::Failed(format!(
+        "{} of {} records were not delivered: {}",
+        sent.errors,
+        sent.errors + sent.records,
+        sent.error_examples.join("; ")
+    )))
 }

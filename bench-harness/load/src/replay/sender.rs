@@ -49,7 +49,8 @@ pub struct Ended {
 
 pub struct Sender<'a> {
     arguments: &'a ReplayArguments,
-    topic: &'a str,
+    /// The target of each topic of the source.
+    targets: &'a [String],
     producer: ProducerHandle,
     waiting: Rc<Waiting>,
     recorder: Rc<RefCell<Recorder>>,
@@ -69,7 +70,7 @@ impl<'a> Sender<'a> {
     pub fn new(
         client: &Client,
         arguments: &'a ReplayArguments,
-        topic: &'a str,
+        targets: &'a [String],
         pieces: SyncSender<Piece>,
     ) -> Sender<'a> {
         let flags = &arguments.common;
@@ -91,7 +92,7 @@ impl<'a> Sender<'a> {
         let start_ns = now_ns() + LEAD_NS;
         Sender {
             arguments,
-            topic,
+            targets,
             producer,
             waiting,
             recorder,
@@ -109,7 +110,7 @@ impl<'a> Sender<'a> {
     }
 
     /// False if the producer's buffer is full.
-    fn send(&self, timed: &Timed) -> bool {
+    fn send(&self, topic: usize, timed: &Timed) -> bool {
         let it = &timed.record;
         let record = RecordToSend {
             key: it.key.as_deref(),
@@ -128,7 +129,7 @@ impl<'a> Sender<'a> {
             .flatten()
             .map(|it| it.len() as u64)
             .sum();
-        match self.producer.try_send(self.topic, &record) {
+        match self.producer.try_send(&self.targets[topic], &record) {
             Ok(token) => self.waiting.add(token, Sent { due_ns, bytes }),
             Err(ClientError::BufferFull { .. }) => return false,
             Err(error) => self.waiting.failed(due_ns, &error.to_string()),
@@ -140,7 +141,7 @@ impl<'a> Sender<'a> {
     fn turn(&mut self, source: &Source) -> Option<u64> {
         for _ in 0..TURN_RECORDS {
             let now = now_ns();
-            let Some(timed) = self.chunk.records.front() else {
+            let Some((topic, timed)) = self.chunk.records.front() else {
                 if self.chunk.outcome.is_some() {
                     return None;
                 }
@@ -157,7 +158,7 @@ impl<'a> Sender<'a> {
                 return Some(due_ns);
             };
             self.source_stalls += u64::from(was_starved);
-            if !self.send(timed) {
+            if !self.send(*topic, timed) {
                 return Some(now + FULL_NS);
             }
             self.bursts.count(timed.due_ns);
@@ -180,7 +181,7 @@ impl<'a> Sender<'a> {
             overdue: self
                 .chunk
                 .records
-                .partition_point(|it| self.start_ns + it.due_ns < end_ns)
+                .partition_point(|(_, it)| self.start_ns + it.due_ns < end_ns)
                 as u64,
         });
     }

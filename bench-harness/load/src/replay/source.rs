@@ -5,6 +5,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 
 use highwater_cli::arguments::Connect;
 use highwater_cli_base::CommandError;
+use highwater_cli_base::time_range::memory_bytes;
 use highwater_cli_base::timeline::{Schedule, Selection, Timed, Timeline};
 use highwater_client::Isolation;
 use highwater_client::driver::on_tokio;
@@ -14,12 +15,11 @@ use crate::replay::ReplayArguments;
 /// A chunk ends with the record that reaches this size.
 const CHUNK_BYTES: usize = 64 << 10;
 const CHUNKS_MAX: usize = 256;
-/// What the allocator needs beside the bytes of a record, or of a header.
-const OVERHEAD_BYTES: usize = 128;
 
 #[derive(Default)]
 pub struct Chunk {
-    pub records: VecDeque<Timed>,
+    /// Each with the index of its topic in [`Source::topics`].
+    pub records: VecDeque<(usize, Timed)>,
     /// The counts of [`Schedule`] up to here.
     pub out_of_order: u64,
     pub untimed: u64,
@@ -29,13 +29,16 @@ pub struct Chunk {
 
 pub struct Source {
     pub chunks: Receiver<Chunk>,
-    pub partitions: i32,
+    /// Names in ascending order, and their numbers of partitions.
+    pub topics: Vec<(String, i32)>,
     pub cluster_id: Option<String>,
 }
 
 /// Also returns the id of the cluster.
 async fn timeline(arguments: &ReplayArguments) -> Result<(Timeline, Option<String>), CommandError> {
-    let source = arguments.source.clone();
+    let mut source = arguments.source.clone();
+    source.source_topic.sort();
+    source.source_topic.dedup();
     let schedule = Schedule::new(arguments.timing.clone(), arguments.speed);
     if let Some(path) = &source.file {
         let input: &mut dyn std::io::Read = if path.as_os_str() == "-" {
@@ -76,22 +79,15 @@ async fn timeline(arguments: &ReplayArguments) -> Result<(Timeline, Option<Strin
 }
 
 /// Also returns its size.
-async fn next_chunk(timeline: &mut Timeline) -> (Chunk, usize) {
+async fn next_chunk(timeline: &mut Timeline, topics: &[(String, i32)]) -> (Chunk, usize) {
     let mut chunk = Chunk::default();
     let mut bytes = 0;
     while bytes < CHUNK_BYTES && chunk.outcome.is_none() {
         match timeline.next().await {
-            Ok(Some((_, timed))) => {
-                let size =
-                    |part: &Option<Vec<u8>>| OVERHEAD_BYTES + part.as_ref().map_or(0, Vec::len);
-                let it = &timed.record;
-                bytes += size(&it.key)
-                    + size(&it.value)
-                    + it.headers
-                        .iter()
-                        .map(|(name, value)| name.len() + size(value))
-                        .sum::<usize>();
-                chunk.records.push_back(timed);
+            Ok(Some((topic, timed))) => {
+                bytes += memory_bytes(&timed.record);
+                let index = topics.partition_point(|(name, _)| **name < *topic);
+                chunk.records.push_back((index, timed));
             }
             ended => chunk.outcome = Some(ended.map(drop)),
         }
@@ -107,14 +103,15 @@ async fn read(
 ) -> Result<(), CommandError> {
     let (mut timeline, cluster_id) = timeline(arguments).await?;
     let (queue, chunks) = sync_channel(CHUNKS_MAX);
+    let topics = Vec::from_iter(timeline.topics());
     let mut source = Some(Source {
         chunks,
-        partitions: timeline.partitions(),
+        topics: topics.clone(),
         cluster_id,
     });
     let mut hand_over = || source.take().map(|it| opened.send(Ok(it)).is_ok());
     loop {
-        let (chunk, bytes) = next_chunk(&mut timeline).await;
+        let (chunk, bytes) = next_chunk(&mut timeline, &topics).await;
         let is_last = chunk.outcome.is_some();
         // Empty chunks take the places that a large record needs, so that the queue is bounded in bytes.
         for chunk in (1..bytes / CHUNK_BYTES)

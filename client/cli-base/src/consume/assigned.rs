@@ -1,17 +1,17 @@
 //! Reading without a group: every partition from its start to its end, if it has one.
 //!
-//! A partition ends in front of an offset, or of its first record of a time. A time that has passed also
+//! A partition ends in front of an offset, or where its [`TimeRange`] is over. A time that has passed also
 //! ends it at the high-water mark: no record has to come for that. Where nothing ends, topics that come
 //! to match and partitions that are added are read from their beginning.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use highwater_client::ClientError;
 use highwater_client::calls::OffsetSpec;
 use highwater_client::consumer::{Fetched, Start};
 use highwater_client::driver::on_tokio::{Client, ConsumerHandle};
 use highwater_client::group::TopicPartition;
+use highwater_client::{ClientError, Isolation};
 
 use super::arguments::ConsumeArguments;
 use super::tail::Tails;
@@ -23,6 +23,7 @@ use crate::offsets::{all_offsets, chosen_partitions, last_stable_offset, offsets
 use crate::output::warn;
 use crate::position::Position;
 use crate::settings::Settings;
+use crate::time_range::TimeRange;
 
 /// How often new topics and partitions are looked for.
 const DISCOVER_EVERY_MS: u64 = 2_000;
@@ -38,7 +39,9 @@ pub(super) struct Assigned<'a> {
     reading: BTreeMap<TopicPartition, Option<i64>>,
     /// The partitions that were read up to their end offset.
     ended: BTreeMap<TopicPartition, i64>,
-    end_ms: Option<i64>,
+    /// Set if the end is a time. Each partition that has had records has its own copy.
+    times: Option<TimeRange>,
+    progress: BTreeMap<TopicPartition, TimeRange>,
     is_end_time_over: bool,
     is_bounded: bool,
     discover_at_ns: u64,
@@ -64,10 +67,8 @@ impl<'a> Assigned<'a> {
             names: Names::parse(&arguments.topics, arguments.syntax)?,
             reading: BTreeMap::new(),
             ended: BTreeMap::new(),
-            end_ms: match to {
-                Some(Position::Time(moment)) => Some(moment.wall_ms(client.now().wall_ms)),
-                _ => None,
-            },
+            times: TimeRange::between(Some(from), to, client.now().wall_ms),
+            progress: BTreeMap::new(),
             is_end_time_over: false,
             is_bounded: to.is_some(),
             discover_at_ns: client.now().plus_ms(DISCOVER_EVERY_MS),
@@ -175,19 +176,37 @@ impl<'a> Assigned<'a> {
     fn cut(&mut self, fetched: &mut Fetched) {
         let at = TopicPartition::new(&fetched.topic, fetched.partition);
         let end = self.reading.get(&at).copied().flatten().unwrap_or(i64::MAX);
-        let is_late = |timestamp| self.end_ms.is_some_and(|end_ms| timestamp >= end_ms);
         let records = &mut fetched.records;
-        let behind = records
-            .iter()
-            .position(|it| it.offset >= end || is_late(it.timestamp));
-        if behind.is_some() || records.last().is_some_and(|last| last.offset + 1 >= end) {
+        let has_reached_end = records.last().is_some_and(|last| last.offset + 1 >= end);
+        records.truncate(records.partition_point(|record| record.offset < end));
+
+        let mut is_over = false;
+        if let Some(times) = &self.times {
+            let times = self
+                .progress
+                .entry(at.clone())
+                .or_insert_with(|| times.clone());
+            records.retain(|record| times.takes(record));
+            is_over = times.is_over();
+        }
+
+        if has_reached_end || is_over {
             self.consumer.unassign(&at.topic, at.partition);
             self.reading.remove(&at);
-            if behind.is_none_or(|first| records[first].offset >= end) {
-                self.ended.insert(at, end);
+            self.ended.insert(at, end);
+        }
+    }
+
+    /// A partition that has passed the end of its time range does not wait for an open transaction.
+    async fn end_at_stable_offsets(&mut self) -> Result<(), ClientError> {
+        for (at, end) in &mut self.reading {
+            if self.progress.get(at).is_some_and(TimeRange::is_past_end)
+                && let Some(stable) = last_stable_offset(self.client, at).await?
+            {
+                *end = end.map(|end| end.min(stable));
             }
         }
-        records.truncate(behind.unwrap_or(usize::MAX));
+        Ok(())
     }
 
     /// Drops the partitions that stand at their end without a record having shown it.
@@ -208,7 +227,12 @@ impl<'a> Assigned<'a> {
 impl Reader for Assigned<'_> {
     async fn poll(&mut self) -> Result<Polled, CommandError> {
         let (now, exit_at_end) = (self.client.now(), self.arguments.range.exit_at_end);
-        if !self.is_end_time_over && self.end_ms.is_some_and(|end_ms| now.wall_ms >= end_ms) {
+        if !self.is_end_time_over
+            && self
+                .times
+                .as_ref()
+                .is_some_and(|it| now.wall_ms >= it.times_ms.end)
+        {
             self.is_end_time_over = true;
             self.end_at_high_water_marks().await?;
         }
@@ -227,6 +251,9 @@ impl Reader for Assigned<'_> {
             }
         };
         let Ok(next) = tokio::time::timeout(LOOK_EVERY, next).await else {
+            if self.is_end_time_over && self.tails.isolation == Isolation::ReadCommitted {
+                self.end_at_stable_offsets().await?;
+            }
             self.drop_ended();
             return Ok(Polled::Nothing);
         };
@@ -243,6 +270,8 @@ impl Reader for Assigned<'_> {
                 ends.insert(at.clone(), position.min(end.unwrap_or(i64::MAX)));
             }
         }
+        // Those were read beyond their last record.
+        ends.retain(|at, _| !self.progress.get(at).is_some_and(TimeRange::is_past_end));
         ends
     }
 

@@ -4,29 +4,30 @@
 //! Each partition is a lane that holds one chunk, and a heap has the time of each lane's first record. So
 //! memory grows with the partitions and not with the range, and each partition keeps its order.
 
+mod lane;
 mod spool;
 #[cfg(test)]
 mod tests;
 mod timing;
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BinaryHeap};
 use std::io::Read;
-use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
-use std::time::Duration;
 
-use highwater_client::calls::{BatchReader, FetchBatches, FetchIsolated, OffsetSpec};
+use highwater_client::calls::OffsetSpec;
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
 use highwater_client::{ClientError, FetchedRecord, Isolation};
 
+use self::lane::{Lane, Origin};
 use self::spool::Spool;
 use crate::CommandError;
 use crate::offsets::{all_offsets, chosen_partitions, last_stable_offset, offsets_of};
 use crate::output::warn;
 use crate::position::{Position, Span};
+use crate::time_range::TimeRange;
 
 pub use self::timing::{Schedule, Timing, header_time_ns, speed};
 
@@ -34,84 +35,6 @@ pub use self::timing::{Schedule, Timing, header_time_ns, speed};
 const FETCHED_BYTES: usize = 32 << 20;
 const CHUNK_BYTES_MIN: usize = 16 << 10;
 const CHUNK_BYTES_MAX: usize = 256 << 10;
-/// A throttled or tiered partition may return nothing for a while.
-const EMPTY_FETCHES_MS_MAX: u64 = 120_000;
-const EMPTY_FETCH_PAUSE: Duration = Duration::from_millis(10);
-
-enum Origin {
-    Cluster(Client, Isolation),
-    File(Spool),
-}
-
-#[derive(Default)]
-struct Lane {
-    topic: Rc<str>,
-    partition: i32,
-    /// Offsets of the partition, or positions in the spool.
-    unread: Range<i64>,
-    chunk: BatchReader,
-    records: VecDeque<FetchedRecord>,
-}
-
-impl Lane {
-    /// Afterwards the lane has a record, unless it has ended.
-    async fn fill(&mut self, origin: &Origin, chunk_bytes: usize) -> Result<(), CommandError> {
-        let mut deadline_ns = None;
-        while self.records.is_empty() {
-            let corrupt = |why| {
-                CommandError::Failed(format!(
-                    "{}-{} has a corrupt batch: {why}",
-                    self.topic, self.partition
-                ))
-            };
-            match (self.chunk.read().map_err(corrupt)?, origin) {
-                (Some(batch), Origin::File(_)) => {
-                    self.records.extend(batch.records().map(Into::into))
-                }
-                _ if self.unread.is_empty() => break,
-                (None, Origin::File(spool)) => {
-                    self.chunk = spool.read(&mut self.unread.start)?.into()
-                }
-                (Some(batch), Origin::Cluster(..)) => {
-                    let wanted = batch
-                        .records()
-                        .filter(|it| !batch.is_aborted && self.unread.contains(&it.offset));
-                    self.records.extend(wanted.map(Into::into));
-                    if batch.next_offset > self.unread.start {
-                        self.unread.start = batch.next_offset;
-                        deadline_ns = None;
-                    }
-                }
-                (None, Origin::Cluster(client, isolation)) => {
-                    let fetch = FetchBatches {
-                        topic: &self.topic,
-                        partition: self.partition,
-                        offset: self.unread.start,
-                        bytes_max: chunk_bytes as i32,
-                    };
-                    match deadline_ns {
-                        None => deadline_ns = Some(client.now().plus_ms(EMPTY_FETCHES_MS_MAX)),
-                        Some(it) if client.now().reached(it) => {
-                            return Err(CommandError::Failed(format!(
-                                "{}-{} has sent nothing at offset {} for two minutes",
-                                fetch.topic, fetch.partition, fetch.offset
-                            )));
-                        }
-                        Some(_) => tokio::time::sleep(EMPTY_FETCH_PAUSE).await,
-                    }
-                    self.chunk = client
-                        .call_leader(
-                            &self.topic,
-                            self.partition,
-                            &FetchIsolated(fetch, *isolation),
-                        )
-                        .await?;
-                }
-            }
-        }
-        Ok(())
-    }
-}
 
 /// A record, and when it is due.
 #[derive(Debug)]
@@ -172,6 +95,7 @@ impl Timeline {
         let Selection {
             span, isolation, ..
         } = selection;
+        let times = TimeRange::between(span.from, span.to, client.now().wall_ms);
         let mut lanes = Vec::new();
         for topic in selection.topics {
             let partitions = chosen_partitions(client, topic, selection.partitions).await?;
@@ -191,21 +115,25 @@ impl Timeline {
             .await?;
             let marks = all_offsets(client, topic, &partitions, OffsetSpec::End).await?;
             for (index, &partition) in partitions.iter().enumerate() {
-                let mut unread = starts[index]..ends[index].min(marks[index]);
+                let end = ends[index].min(marks[index]);
+                // The first later record may have a wrong clock, so a time does not end the lane there.
+                let mut unread = starts[index]..if times.is_some() { marks[index] } else { end };
                 let at = TopicPartition::new(topic, partition);
                 if isolation == Isolation::ReadCommitted
                     && let Some(stable) = last_stable_offset(client, &at).await?
-                    && stable < unread.end
                 {
-                    warn(&format!(
-                        "{at} is read only up to its open transaction at offset {stable}"
-                    ));
-                    unread.end = stable;
+                    if stable < end {
+                        warn(&format!(
+                            "{at} is read only up to its open transaction at offset {stable}"
+                        ));
+                    }
+                    unread.end = unread.end.min(stable);
                 }
                 lanes.push(Lane {
                     topic: topic.as_str().into(),
                     partition,
                     unread,
+                    times: times.clone(),
                     ..Lane::default()
                 });
             }
@@ -256,12 +184,12 @@ impl Timeline {
             let chunk_bytes =
                 (FETCHED_BYTES / self.lanes.len()).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX);
             let lane = &mut self.lanes[index];
-            lane.fill(&self.origin, chunk_bytes).await?;
-            self.heads.extend(
-                lane.records
-                    .front()
-                    .map(|it| Reverse((self.schedule.time_of(it), index))),
-            );
+            let time = lane
+                .next_time(&self.origin, chunk_bytes, &self.schedule)
+                .await?;
+            if !lane.records.is_empty() {
+                self.heads.push(Reverse((time, index)));
+            }
         }
         Ok(())
     }
@@ -274,25 +202,32 @@ impl Timeline {
         };
         self.unqueued.push(index);
         let lane = &mut self.lanes[index];
+        let record = lane
+            .records
+            .pop_front()
+            .expect("a queued lane has a record");
+        let due_ns = self
+            .schedule
+            .advance(time, time != self.schedule.time_of(&record));
         let timed = Timed {
             partition: lane.partition,
-            record: lane
-                .records
-                .pop_front()
-                .expect("a queued lane has a record"),
-            due_ns: self.schedule.advance(time),
+            record,
+            due_ns,
         };
         Ok(Some((Rc::clone(&lane.topic), timed)))
     }
 
-    /// How many partitions a topic needs for these records.
+    /// The topics, and how many partitions each needs for its records. A file may have a nameless one.
     #[must_use]
-    pub fn partitions(&self) -> i32 {
-        self.lanes
-            .iter()
-            .map(|it| it.partition + 1)
-            .max()
-            .unwrap_or(0)
+    pub fn topics(&self) -> BTreeMap<String, i32> {
+        // The last lane of a topic has its highest partition.
+        let mut topics = BTreeMap::new();
+        topics.extend(
+            self.lanes
+                .iter()
+                .map(|lane| (lane.topic.to_string(), lane.partition + 1)),
+        );
+        topics
     }
 
     /// The offsets that are left of a cluster's range.

@@ -1,5 +1,7 @@
 //! Files become timelines, whatever the order of their partitions.
 
+use std::time::Duration;
+
 use highwater_base::prng::Prng;
 
 use super::*;
@@ -71,6 +73,25 @@ fn a_partition_keeps_its_order_and_long_gaps_are_shortened() {
         [0, 0, 0, 1_000_000, 4_000_000]
     );
     assert_eq!((schedule.out_of_order, schedule.untimed), (1, 1));
+}
+
+#[test]
+fn records_from_the_future_leave_the_gaps_of_the_others() {
+    for wrong in [0..1, 10..11, 500..700, 1998..1999] {
+        let time = |number| number + 600_000 * u64::from(wrong.contains(&number));
+        let file = String::from_iter((0..2000).map(|number| object(0, time(number))));
+        let (all, schedule) = replayed(&file, Timing::default(), 1.0).unwrap();
+
+        let end_ns = all[1999].due_ns;
+        for number in (0..2000).filter(|it| !wrong.contains(it)) {
+            assert_eq!(
+                end_ns - all[number as usize].due_ns,
+                (1999 - number) * 1_000_000,
+                "{wrong:?}"
+            );
+        }
+        assert_eq!(schedule.out_of_order, wrong.end - wrong.start);
+    }
 }
 
 #[test]

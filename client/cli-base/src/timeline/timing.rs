@@ -80,7 +80,7 @@ pub struct Schedule {
     /// The sum of the gaps so far, at the original speed.
     elapsed_ns: u64,
     has_warned: bool,
-    /// Records that were older than the one before, and so were due together with it.
+    /// Records that were older than the one before or ahead of the next ones, and so were due at once.
     pub out_of_order: u64,
     /// The same for records without a valid time.
     pub untimed: u64,
@@ -118,8 +118,8 @@ impl Schedule {
         }
     }
 
-    /// When the next record is due, which has this time.
-    pub(super) fn advance(&mut self, time_ns: Option<i64>) -> u64 {
+    /// When the next record is due, which counts at this time. `is_ahead` says that its own was later.
+    pub(super) fn advance(&mut self, time_ns: Option<i64>, is_ahead: bool) -> u64 {
         match (time_ns, self.latest_ns) {
             (None, _) => self.untimed += 1,
             (Some(time), Some(latest)) if time < latest => self.out_of_order += 1,
@@ -137,6 +137,7 @@ impl Schedule {
                         age((gap / 1_000_000) as i64)
                     ));
                 }
+                self.out_of_order += u64::from(is_ahead);
                 self.elapsed_ns += gap;
                 self.latest_ns = Some(time);
             }

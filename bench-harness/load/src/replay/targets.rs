@@ -1,0 +1,96 @@
+//! The topics that a replay sends to.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use highwater_cli_base::CommandError;
+use highwater_client::calls::{CreateTopic, OffsetSpec};
+use highwater_client::driver::Client;
+
+use super::ReplayArguments;
+use super::source::Source;
+use crate::reporting::print_line;
+use crate::topic;
+use crate::worker::in_words;
+
+/// One name for each topic of the source.
+pub fn names(
+    arguments: &ReplayArguments,
+    source: &Source,
+    started_ms: u64,
+) -> Result<Vec<String>, CommandError> {
+    let name = |(index, (own, _)): (usize, &(String, i32))| match (
+        &arguments.common.topic,
+        &arguments.topic_prefix,
+    ) {
+        (Some(topic), _) => Ok(topic.clone()),
+        (None, Some(_)) if own.is_empty() => Err(CommandError::Usage(
+            "the file has records without a topic; name one with --topic".into(),
+        )),
+        (None, Some(prefix)) => Ok(format!("{prefix}{own}")),
+        (None, None) if index == 0 => Ok(format!("highwater-bench-{started_ms}")),
+        (None, None) => Ok(format!("highwater-bench-{started_ms}-{index}")),
+    };
+    source.topics.iter().enumerate().map(name).collect()
+}
+
+pub fn listed(names: &[String]) -> String {
+    Vec::from_iter(BTreeSet::from_iter(names.iter().map(String::as_str))).join(", ")
+}
+
+/// Creates the targets unless they exist, and connects to their leaders.
+pub async fn prepare(
+    client: &Client,
+    arguments: &ReplayArguments,
+    source: &Source,
+    names: &[String],
+) -> Result<(), String> {
+    if let Some(name) = names
+        .iter()
+        .find(|name| arguments.source.source_topic.contains(name))
+        && source.cluster_id == client.with_metadata(|it| it.cluster_id().map(String::from))
+    {
+        return Err(format!(
+            "{name} is both the source and the target; choose another --topic or cluster"
+        ));
+    }
+
+    let mut widths = BTreeMap::new();
+    for (name, &(_, partitions)) in names.iter().zip(&source.topics) {
+        let width = widths.entry(name).or_default();
+        *width = partitions.max(*width);
+    }
+    for (name, needed) in widths {
+        let wanted = CreateTopic {
+            name: name.clone(),
+            partitions: needed,
+            replication_factor: arguments.common.replication_factor,
+            configs: arguments.common.topic_configs.clone(),
+        };
+        let partitions = topic::ensure(client, &wanted).await?;
+        if partitions < needed {
+            return Err(format!(
+                "the source has {needed} partitions, but {name} has {partitions}; add some, or name a new \
+                 --topic"
+            ));
+        }
+        client
+            .list_offsets(name, OffsetSpec::End)
+            .await
+            .map_err(in_words)?;
+    }
+    Ok(())
+}
+
+/// Deletes the targets, unless the user has named them.
+pub async fn tidy_up(client: &Client, arguments: &ReplayArguments, names: &[String]) {
+    if arguments.common.topic.is_some() || arguments.topic_prefix.is_some() {
+        return;
+    }
+    for name in names {
+        if let Err(why) = topic::remove(client, name).await {
+            print_line(&format!(
+                "highwater: the topic {name} is still there: {why}"
+            ));
+        }
+    }
+}
