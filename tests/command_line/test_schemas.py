@@ -174,3 +174,33 @@ def test_a_registry_with_tls_and_a_login(args: Namespace, directory: Path) -> No
         for flag in (f"--schema-registry={other.url.replace('//', '//a:hidden@')}",
                      "-Xbasic.auth.user.info=a:hidden"):
             assert "hidden" not in command(*ALL, flag, code=2)
+
+
+def test_a_group_commits_nothing_while_the_registry_fails(args: Namespace) -> None:
+    with Registry() as registry, Registry(login="a:b") as denying, topic(args) as command:
+        denying.denial = 403
+        registry.register("t-value", schema='"int"')
+        store(command, value=b"\0\0\0\0\1\x54")
+        member = ("consume", "t", "--group=g", "--from-beginning", "-n1", "--schema-registry")
+        assert "denies" in command(*member, denying.url, code=1)
+        assert "check the URL" in command(*member, f"{registry.url}/api", code=1)
+        assert command(*member, registry.url) == "42\n"
+
+
+def test_indented_values_are_encoded_and_found_by_their_hex(args: Namespace) -> None:
+    with Registry() as registry, topic(args) as command:
+        registry.register("t-value", schema='{"type": "array", "items": "bytes"}')
+        flag = f"--schema-registry={registry.url}"
+        lines = '[\r\n  "hex:4bf9"\r\n]\r\n["AA=="]\r\n\r\n'
+        command("produce", "t", flag, "--value-schema=t-value", stdin=lines)
+        assert "no schema" in command("produce", "t", flag, "--json", stdin='{"value": []}', code=1)
+
+        assert command(*ALL, flag) == '["S/k="]\n["AA=="]\n'
+        assert command(*ALL, flag, "--hex", "--value-filter=4bf9") == '["hex:4bf9"]\n'
+
+
+def test_an_avro_file_stands_for_one_schema(args: Namespace) -> None:
+    with topic(args) as command:
+        for number in (1, 2):
+            store(command, value=b"\0\0\0\0%c\2a" % number)
+        assert "schemas 1 and 2" in command(*ALL, f"--value-schema={SAMPLES}/party.avsc", code=1)

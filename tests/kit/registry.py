@@ -11,6 +11,7 @@ from urllib.parse import unquote, urlsplit
 from kit.binary import ROOT
 
 SAMPLES = ROOT / "client/schemas/samples"
+SCHEMA_NOT_FOUND = 40403
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -32,11 +33,13 @@ class Handler(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         is_allowed = self.headers["Authorization"] == self.server.authorization
         found = self.find(body) if is_allowed else []
-        status = 200 if found else 404 if is_allowed else 401
+        status = 200 if found else 404 if is_allowed else self.server.denial
+        has_route = self.path.startswith(("/subjects/", "/schemas/"))
+        code = SCHEMA_NOT_FOUND if is_allowed and has_route else status
         self.send_response_only(status)
         self.send_header("Connection", "close")
         self.end_headers()
-        document = found[-1] if found else {"error_code": status, "message": ""}
+        document = found[-1] if found else {"error_code": code, "message": ""}
         self.wfile.write(json.dumps(document).encode())
 
     def do_POST(self) -> None:
@@ -44,6 +47,9 @@ class Handler(BaseHTTPRequestHandler):
 
 
 class Registry(ThreadingHTTPServer):
+    # The status for a wrong login.
+    denial = 401
+
     def __init__(self, tls: ssl.SSLContext | None = None, login: str = "") -> None:
         super().__init__(("127.0.0.1", 0), Handler)
         self.schemas: list[dict[str, Any]] = []

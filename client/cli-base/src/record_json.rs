@@ -4,25 +4,55 @@
 //! that is an object, a list, a number or a boolean is stored as it was written. The objects that
 //! `kcat -J` and `rpk topic consume` print are read too.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use highwater_client::FetchedRecord;
-use highwater_client::consumer::Fetched;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use serde_json::{Map, Value, json};
 
 use crate::moment::Moment;
 
-/// The members of an object, each as it was written.
-type Members<'a> = BTreeMap<String, &'a RawValue>;
 type Header = (String, Option<Vec<u8>>);
 
 /// The members of an object in their order, with those that have the same name.
-pub(crate) struct Pairs<'a>(pub Vec<(String, &'a RawValue)>);
+pub(crate) struct Members<'a>(pub Vec<(Cow<'a, str>, &'a RawValue)>);
+
+impl<'a> Members<'a> {
+    fn get(&self, name: &str) -> Option<&'a RawValue> {
+        self.0
+            .iter()
+            .find(|(it, _)| it == name)
+            .map(|(_, json)| *json)
+    }
+
+    fn remove(&mut self, name: &str) -> Option<&'a RawValue> {
+        let at = self.0.iter().position(|(it, _)| it == name)?;
+        Some(self.0.swap_remove(at).1)
+    }
+}
+
+/// The members that stand for a key, or for a value.
+pub(crate) struct PartNames {
+    pub text: &'static str,
+    pub base64: &'static str,
+    pub schema: &'static str,
+    pub error: &'static str,
+}
+
+pub(crate) const KEY: PartNames = PartNames {
+    text: "key",
+    base64: "key_base64",
+    schema: "key_schema",
+    error: "key_error",
+};
+pub(crate) const VALUE: PartNames = PartNames {
+    text: "value",
+    base64: "value_base64",
+    schema: "value_schema",
+    error: "value_error",
+};
 
 /// A record read from JSON, to be produced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,36 +68,6 @@ pub struct JsonRecord {
     pub is_value_omitted: bool,
     /// The object names the schema from which its key or value was decoded.
     pub is_decoded: bool,
-}
-
-/// The object of a fetched record.
-pub fn object_of(fetched: &Fetched, record: &FetchedRecord) -> Value {
-    let mut object = Map::new();
-    object.insert("topic".to_string(), json!(*fetched.topic));
-    object.insert("partition".to_string(), json!(fetched.partition));
-    object.insert("offset".to_string(), json!(record.offset));
-    object.insert("timestamp".to_string(), json!(record.timestamp));
-    put_bytes(&mut object, "key", record.key.as_deref());
-    put_bytes(&mut object, "value", record.value.as_deref());
-    let headers = record.headers.iter().map(|(name, value)| {
-        let mut header = Map::new();
-        header.insert("name".to_string(), json!(name));
-        put_bytes(&mut header, "value", value.as_deref());
-        Value::Object(header)
-    });
-    object.insert("headers".to_string(), headers.collect());
-    Value::Object(object)
-}
-
-fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
-    match bytes.map(std::str::from_utf8) {
-        None => object.insert(name.to_string(), Value::Null),
-        Some(Ok(text)) => object.insert(name.to_string(), json!(text)),
-        Some(Err(_)) => object.insert(
-            format!("{name}_base64"),
-            json!(STANDARD.encode(bytes.unwrap_or_default())),
-        ),
-    };
 }
 
 /// The error for bytes that are no JSON object. Its position counts from the start of the object.
@@ -92,7 +92,7 @@ pub fn parse(bytes: &[u8]) -> Result<JsonRecord, String> {
 fn parse_binary(bytes: &[u8]) -> Option<JsonRecord> {
     let text = String::from_iter(bytes.iter().copied().map(char::from));
     let object: Members<'_> = serde_json::from_str(&text).ok()?;
-    let mut record = record_of(Some(object).filter(|it| it.contains_key("payload"))?).ok()?;
+    let mut record = record_of(Some(object).filter(|it| it.get("payload").is_some())?).ok()?;
     let narrow = |text: &str| {
         text.chars()
             .map(|it| u8::try_from(it).ok())
@@ -116,7 +116,7 @@ fn record_of(mut object: Members<'_>) -> Result<JsonRecord, String> {
     let is_printed = topic.is_some() && offset.is_some();
     rename(&mut object, "payload", "value")?;
     rename(&mut object, "ts", "timestamp")?;
-    if object.contains_key("value_size") {
+    if object.get("value_size").is_some() {
         return Err(
             "rpk has printed only the size of the value; run it without meta-only".to_owned(),
         );
@@ -127,9 +127,9 @@ fn record_of(mut object: Members<'_>) -> Result<JsonRecord, String> {
         && broker.is_none()
         && !object.get("headers").is_some_and(|it| are_ours(it.get()));
     let [key_schema, value_schema, ..] =
-        ["key_schema", "value_schema", "key_error", "value_error"].map(|it| object.remove(it));
-    let key = take_bytes(&mut object, "key")?.flatten();
-    let value = take_bytes(&mut object, "value")?;
+        [KEY.schema, VALUE.schema, KEY.error, VALUE.error].map(|it| object.remove(it));
+    let key = take_bytes(&mut object, &KEY)?.flatten();
+    let value = take_bytes(&mut object, &VALUE)?;
     let timestamp = object
         .remove("timestamp")
         .map_or(Ok(None), |it| moment_of(it, is_printed))?;
@@ -154,14 +154,14 @@ fn record_of(mut object: Members<'_>) -> Result<JsonRecord, String> {
 }
 
 /// Gives a member of another tool our name.
-fn rename(object: &mut Members<'_>, theirs: &str, ours: &str) -> Result<(), String> {
-    match object
-        .remove(theirs)
-        .and_then(|it| object.insert(ours.to_owned(), it))
-    {
-        Some(_) => Err(format!("both {ours:?} and {theirs:?}")),
-        None => Ok(()),
+fn rename(object: &mut Members<'_>, theirs: &str, ours: &'static str) -> Result<(), String> {
+    if let Some(json) = object.remove(theirs) {
+        if object.get(ours).is_some() {
+            return Err(format!("both {ours:?} and {theirs:?}"));
+        }
+        object.0.push((ours.into(), json));
     }
+    Ok(())
 }
 
 /// A time as in a flag. But a number that a consumer has printed is in milliseconds, whatever its size.
@@ -186,10 +186,10 @@ fn moment_of(written: &RawValue, is_printed: bool) -> Result<Option<Moment>, Str
 fn headers_of(written: &RawValue) -> Result<Vec<Header>, String> {
     let (text, mut headers) = (written.get(), Vec::new());
     if text.starts_with('{') {
-        let Pairs(pairs) = serde_json::from_str(text).map_err(|it| no_object(&it))?;
+        let Members(pairs) = serde_json::from_str(text).map_err(|it| no_object(&it))?;
         for (name, values) in pairs {
             for value in serde_json::from_str(values.get()).unwrap_or_else(|_| vec![values]) {
-                headers.push((name.clone(), bytes_of(&name, value)?));
+                headers.push((name.to_string(), bytes_of(&name, value)?));
             }
         }
         return Ok(headers);
@@ -216,18 +216,18 @@ fn headers_of(written: &RawValue) -> Result<Vec<Header>, String> {
 fn header_of(mut object: Members<'_>) -> Result<Header, String> {
     rename(&mut object, "key", "name")?;
     let name = take(&mut object, "name", "string")?.ok_or("a header without a \"name\"")?;
-    let value = take_bytes(&mut object, "value")?.flatten();
+    let value = take_bytes(&mut object, &VALUE)?.flatten();
     nothing_left(&object)?;
     Ok((name, value))
 }
 
-impl<'a> Deserialize<'a> for Pairs<'a> {
+impl<'a> Deserialize<'a> for Members<'a> {
     fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Pairs(Vec::new()))
+        deserializer.deserialize_map(Members(Vec::with_capacity(8)))
     }
 }
 
-impl<'a> Visitor<'a> for Pairs<'a> {
+impl<'a> Visitor<'a> for Members<'a> {
     type Value = Self;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -235,8 +235,12 @@ impl<'a> Visitor<'a> for Pairs<'a> {
     }
 
     fn visit_map<M: MapAccess<'a>>(mut self, mut map: M) -> Result<Self, M::Error> {
-        while let Some(pair) = map.next_entry()? {
-            self.0.push(pair);
+        /// A `Cow` borrows only as a field.
+        #[derive(serde::Deserialize)]
+        struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+        while let Some((Name(name), json)) = map.next_entry()? {
+            self.0.push((name, json));
         }
         Ok(self)
     }
@@ -248,14 +252,19 @@ fn take<'a, T: Deserialize<'a>>(
     name: &str,
     kind: &str,
 ) -> Result<Option<T>, String> {
-    let text = object.remove(name).map_or("null", RawValue::get);
-    serde_json::from_str(text).map_err(|_| format!("{name:?} is not a {kind}"))
+    let parsed = object
+        .remove(name)
+        .map_or(Ok(None), |json| serde_json::from_str(json.get()));
+    parsed.map_err(|_| format!("{name:?} is not a {kind}"))
 }
 
 /// `None` when neither `NAME` nor `NAME_base64` is there, `Some(None)` for null.
-fn take_bytes(object: &mut Members<'_>, name: &str) -> Result<Option<Option<Vec<u8>>>, String> {
-    let encoded_name = format!("{name}_base64");
-    let encoded: Option<String> = take(object, &encoded_name, "text")?;
+fn take_bytes(
+    object: &mut Members<'_>,
+    names: &PartNames,
+) -> Result<Option<Option<Vec<u8>>>, String> {
+    let (name, encoded_name) = (names.text, names.base64);
+    let encoded: Option<String> = take(object, encoded_name, "text")?;
     match (object.remove(name), encoded) {
         (None, None) => Ok(None),
         (Some(_), Some(_)) => Err(format!("both {name:?} and {encoded_name:?}")),
@@ -271,6 +280,10 @@ fn take_bytes(object: &mut Members<'_>, name: &str) -> Result<Option<Option<Vec<
 fn bytes_of(name: &str, written: &RawValue) -> Result<Option<Vec<u8>>, String> {
     match written.get() {
         "null" => Ok(None),
+        // The parser has checked the string, so only escapes need another pass.
+        quoted if quoted.starts_with('"') && memchr::memchr(b'\\', quoted.as_bytes()).is_none() => {
+            Ok(Some(quoted.as_bytes()[1..quoted.len() - 1].to_vec()))
+        }
         quoted if quoted.starts_with('"') => match serde_json::from_str::<String>(quoted) {
             Ok(text) => Ok(Some(text.into_bytes())),
             Err(error) => Err(format!("{name:?} is not a string: {error}")),
@@ -281,10 +294,10 @@ fn bytes_of(name: &str, written: &RawValue) -> Result<Option<Vec<u8>>, String> {
 
 /// A misspelt name must not lose what it stands for.
 fn nothing_left(object: &Members<'_>) -> Result<(), String> {
-    match object.keys().next() {
+    match object.0.first() {
         None => Ok(()),
-        Some(name) => Err(format!(
-            "the unknown name {name:?}; known are key, value, headers, timestamp, partition"
+        Some((name, _)) => Err(format!(
+            "the repeated or unknown name {name:?}; known are key, value, headers, timestamp, partition"
         )),
     }
 }
@@ -299,10 +312,10 @@ pub(crate) struct Written<'a> {
 pub(crate) fn written(bytes: &[u8]) -> Result<[Option<Written<'_>>; 2], String> {
     let mut object: Members<'_> = serde_json::from_slice(bytes).map_err(|it| no_object(&it))?;
     rename(&mut object, "payload", "value")?;
-    let [key, value] = ["key", "value"].map(|name| {
-        let schema: Option<String> = take(&mut object, &format!("{name}_schema"), "string")?;
+    let [key, value] = [KEY, VALUE].map(|names| {
+        let schema: Option<String> = take(&mut object, names.schema, "string")?;
         let json = object
-            .remove(name)
+            .remove(names.text)
             .map(RawValue::get)
             .filter(|it| *it != "null" || schema.is_some());
         Ok::<_, String>(json.map(|it| Written {
@@ -317,7 +330,11 @@ pub(crate) fn written(bytes: &[u8]) -> Result<[Option<Written<'_>>; 2], String> 
 mod tests {
     use std::rc::Rc;
 
+    use highwater_client::FetchedRecord;
+    use highwater_client::consumer::Fetched;
+
     use super::*;
+    use crate::consume::json::Object;
 
     #[test]
     fn any_other_value_is_stored_as_it_was_written() {
@@ -347,7 +364,18 @@ mod tests {
             records: Vec::new(),
             batch: Vec::new(),
         };
-        let line = object_of(&fetched, &record).to_string();
+        let object = Object {
+            fetched: &fetched,
+            record: &record,
+            readings: &[None, None],
+            is_pretty: false,
+        };
+        let line = serde_json::to_string(&object).unwrap();
+        assert_eq!(
+            line,
+            line.parse::<serde_json::Value>().unwrap().to_string(),
+            "the members are sorted"
+        );
         assert!(!line.contains('\n'));
         let parsed = parse(line.as_bytes()).expect("a record");
         let expected = JsonRecord {
@@ -477,6 +505,7 @@ mod tests {
             (r#"{"key": "k"}"#, "\"value\": null"),
             (r#"{"value": 7, "partition": "1"}"#, "whole number"),
             (r#"{"value": "v", "kye": "k"}"#, "unknown name \"kye\""),
+            (r#"{"value": "v", "value": "w"}"#, "repeated"),
             (r#"{"valu": "v"}"#, "unknown name \"valu\""),
             (r#"{"value": "v", "value_base64": "Zg=="}"#, "both"),
             (r#"{"value_base64": "Zg"}"#, "not padded base64"),

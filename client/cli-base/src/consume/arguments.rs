@@ -149,6 +149,9 @@ pub(super) struct OutputArguments {
     /// it.
     #[arg(long, conflicts_with = "raw")]
     pub decode: bool,
+    /// Show and filter the bytes in decoded records as "hex:00ff" instead of base64. `produce` takes both.
+    #[arg(long, conflicts_with = "raw")]
+    pub hex: bool,
     /// Print the key and this before the value.
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = key_separator, conflicts_with = "shape")]
     pub key_separator: Option<Delimiter>,

@@ -11,9 +11,9 @@ use base64::engine::general_purpose::STANDARD;
 use highwater_client::FetchedRecord;
 use highwater_client::consumer::Fetched;
 
+use super::json::Object;
 use crate::escapes::{push_printable, unescape};
 use crate::output::time_of_day;
-use crate::record_json::object_of;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Format {
@@ -160,8 +160,16 @@ impl Format {
         out: &mut Vec<u8>,
     ) -> std::io::Result<()> {
         let parts = match self {
-            Format::Json => return writeln!(out, "{}", object_of(fetched, record)),
-            Format::PrettyJson => return writeln!(out, "{:#}", object_of(fetched, record)),
+            Format::Json | Format::PrettyJson => {
+                let is_pretty = *self == Format::PrettyJson;
+                return Object {
+                    fetched,
+                    record,
+                    readings: &[None, None],
+                    is_pretty,
+                }
+                .push(out);
+            }
             Format::Text(parts) => parts,
         };
         let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(-1, |it| it.len() as i32);

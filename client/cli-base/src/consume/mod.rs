@@ -5,8 +5,8 @@
 
 mod arguments;
 mod assigned;
-mod decoded_json;
 mod format;
+pub(crate) mod json;
 mod latest;
 mod member;
 mod paced;
@@ -105,7 +105,7 @@ pub async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError> {
     if arguments.range.exit_at_end {
         consumer.max_wait_ms = WAIT_AT_END_MS;
     }
-    let decodes = arguments.output.decode || arguments.schemas.are_given();
+    let decodes = arguments.output.decode || arguments.output.hex || arguments.schemas.are_given();
     let schemas = decodes
         .then(|| Schemas::open(&arguments.schemas, &sources))
         .transpose()?;

@@ -9,13 +9,15 @@ use std::os::unix::fs::FileTypeExt;
 use highwater_client::FetchedRecord;
 use highwater_client::consumer::Fetched;
 use highwater_client::group::TopicPartition;
+use highwater_schemas::BytesForm;
 use regex::bytes::Regex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::arguments::OutputArguments;
 use super::format::{Format, Showing};
+use super::json::Object;
 use crate::schemas::{Schemas, as_text};
-use crate::{CommandError, raw};
+use crate::{CommandError, printable, raw};
 
 const WRITE_BYTES: usize = 64 << 10;
 
@@ -56,12 +58,15 @@ impl<'a> Printer<'a> {
     pub fn new(
         arguments: &'a OutputArguments,
         printed_max: Option<u64>,
-        schemas: Option<Schemas>,
+        mut schemas: Option<Schemas>,
     ) -> Result<Self, CommandError> {
         let is_terminal = stdout().is_terminal();
         if arguments.raw && is_terminal {
             let usage = "--raw prints binary batches; redirect the output to a file or a pipe";
             return Err(CommandError::Usage(usage.to_string()));
+        }
+        if let Some(schemas) = schemas.as_mut().filter(|_| arguments.hex) {
+            schemas.show_bytes_as(BytesForm::Hex);
         }
         Ok(Printer {
             schemas,
@@ -170,16 +175,16 @@ impl<'a> Printer<'a> {
                     &mut self.text,
                 )?;
             } else {
-                writeln!(
-                    self.text,
-                    "{}",
-                    super::decoded_json::object(
-                        fetched,
-                        record,
-                        readings,
-                        self.format == Format::PrettyJson
-                    )
-                )?;
+                let (is_pretty, mut object) = (self.format == Format::PrettyJson, Vec::new());
+                Object {
+                    fetched,
+                    record,
+                    readings: &readings,
+                    is_pretty,
+                }
+                .push(&mut object)?;
+                self.text
+                    .extend(printable::json(&String::from_utf8_lossy(&object)).as_bytes());
             }
             if self.text.len() > WRITE_BYTES {
                 self.out.write_all(self.text.drain(..).as_slice())?;

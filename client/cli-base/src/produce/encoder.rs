@@ -52,10 +52,25 @@ impl<'a> Encoder<'a> {
         };
         let [key, value] =
             [record.key, record.value].map(|it| it.map(|json| Written { json, schema: None }));
-        schemas.encode(match object.map(record_json::written).transpose()? {
+        let parts = match object.map(record_json::written).transpose()? {
             // --key is for objects without a key.
             Some([own_key, value]) => [own_key.or(key.filter(|_| parsed.key.is_none())), value],
             None => [key, value],
-        })
+        };
+
+        // `consume` prints a value without a schema as a string. Plain JSON would stop the topic's readers.
+        let lacks_schema =
+            |value: &Written<'_>| value.schema.is_none() && !value.json.starts_with(b"\"");
+        if self.arguments.are_given()
+            && !self.arguments.name_a_schema()
+            && parts[1].as_ref().is_some_and(lacks_schema)
+        {
+            return Err(
+                "the value has no schema; pass --value-schema TOPIC-value, or leave out \
+                        --schema-registry to store plain JSON"
+                    .into(),
+            );
+        }
+        schemas.encode(parts)
     }
 }

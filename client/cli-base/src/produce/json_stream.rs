@@ -1,12 +1,14 @@
-//! Divides the input of `produce --json` into objects, wherever its lines end.
+//! Divides the input of `produce` into JSON values, wherever its lines end.
 //!
 //! Objects may be indented, and may be the elements of a list. The input is UTF-8, or UTF-16 with a byte
 //! order mark, as Windows PowerShell redirects it.
 
+mod scan;
+
 use encoding_rs::{Decoder, DecoderResult, Encoding};
 use serde::de::IgnoredAny;
 
-use crate::record_json::no_object;
+use self::scan::Scan;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
@@ -29,11 +31,16 @@ pub struct JsonStream {
     /// Line ends in everything that is taken.
     line_ends: u64,
     is_after_cr: bool,
+    scan: Scan,
+    /// The length of the incomplete value when it was last checked for errors.
+    checked: usize,
+    /// A list has the values as its elements, and is no value itself.
+    opens_lists: bool,
     is_in_list: bool,
     has_ended: bool,
 }
 
-/// An object as it was written, or why there is none.
+/// A value as it was written, or why there is none. Its parser finds the errors within it.
 pub struct Part<'a> {
     /// The line on which it begins, from 1.
     pub line: u64,
@@ -54,8 +61,19 @@ impl JsonStream {
             taken: 0,
             line_ends: 0,
             is_after_cr: false,
+            scan: Scan::default(),
+            checked: 0,
+            opens_lists: true,
             is_in_list: false,
             has_ended: false,
+        }
+    }
+
+    /// For the values of a schema, which may be lists.
+    pub fn of_values() -> JsonStream {
+        JsonStream {
+            opens_lists: false,
+            ..JsonStream::new()
         }
     }
 
@@ -109,27 +127,31 @@ impl JsonStream {
         self.skip_separators();
         let (line, start) = (self.line(), self.taken);
         let rest = &self.text[start..];
-        let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<IgnoredAny>();
-        let (value, length) = (values.next(), values.byte_offset());
-        // The parser calls a number invalid that is cut off after one of these.
-        let is_incomplete = rest.last().is_some_and(|it| b"-+.eE".contains(it))
-            || BYTE_ORDER_MARK.starts_with(rest)
-            || value
-                .as_ref()
-                .is_some_and(|it| it.as_ref().is_err_and(serde_json::Error::is_eof));
-        let why = match value {
-            Some(Ok(IgnoredAny)) => {
+        let is_cut = matches!(self.decoding, Decoding::Failed);
+        let is_last = self.has_ended && !is_cut;
+
+        // An unclosed object would swallow all later ones. Checking at each doubling keeps the time linear.
+        let mut is_invalid = || {
+            let is_due = rest.len() >= 2 * self.checked;
+            if is_due {
+                self.checked = rest.len();
+            }
+            is_due && cannot_be_completed(rest)
+        };
+        let length = self
+            .scan
+            .length(rest)
+            .or_else(|| (is_last || is_invalid()).then_some(rest.len()));
+
+        let why = match length {
+            Some(length @ 1..) => {
                 self.take(length);
                 let object = Ok(&self.text[start..start + length]);
                 return Some(Part { line, object });
             }
-            _ if is_incomplete && matches!(self.decoding, Decoding::Failed) => {
-                "invalid UTF-16; save the input as UTF-8".to_owned()
-            }
-            _ if is_incomplete && !self.has_ended => return None,
-            Some(Err(error)) => no_object(&error),
-            None if self.is_in_list => "the input ends before the ] of its list".to_owned(),
-            None => return None,
+            _ if is_cut => "invalid UTF-16; save the input as UTF-8".to_owned(),
+            _ if is_last && self.is_in_list => "the input ends before the ] of its list".to_owned(),
+            _ => return None,
         };
         Some(Part {
             line,
@@ -142,7 +164,7 @@ impl JsonStream {
         loop {
             let rest = &self.text[self.taken..];
             let length = match (rest.first(), self.is_in_list) {
-                (Some(b'['), false) | (Some(b']'), true) => {
+                (Some(b'['), false) | (Some(b']'), true) if self.opens_lists => {
                     self.is_in_list = !self.is_in_list;
                     1
                 }
@@ -165,7 +187,16 @@ impl JsonStream {
         }
         self.is_after_cr = bytes.ends_with(b"\r");
         self.taken += length;
+        self.scan = Scan::default();
+        self.checked = 0;
     }
+}
+
+fn cannot_be_completed(start: &[u8]) -> bool {
+    // The parser calls a number invalid that is cut off after one of these.
+    !start.last().is_some_and(|it| b"-+.eE".contains(it))
+        && !BYTE_ORDER_MARK.starts_with(start)
+        && serde_json::from_slice::<IgnoredAny>(start).is_err_and(|error| !error.is_eof())
 }
 
 #[cfg(test)]
@@ -255,6 +286,43 @@ mod tests {
                 "{found:?}"
             );
         }
+    }
+
+    #[test]
+    fn the_values_of_a_schema_may_be_lists_and_numbers() {
+        let values = ["[1,\n 2]", "-1234.5", "\"a b\"", "null", "56"];
+        for piece_bytes in 1..30 {
+            let (mut stream, mut found) = (JsonStream::of_values(), Vec::new());
+            for piece in values
+                .join("\n\n")
+                .as_bytes()
+                .chunks(piece_bytes)
+                .map(Some)
+                .chain([None])
+            {
+                stream.push(piece);
+                while let Some(part) = stream.next_object() {
+                    found.push(part.object.unwrap().to_vec());
+                }
+            }
+            assert_eq!(found, values.map(str::as_bytes));
+        }
+    }
+
+    #[test]
+    fn an_unclosed_object_fails_before_the_input_ends() {
+        let mut stream = JsonStream::new();
+        stream.push(Some(b"{\"value\": 2\n"));
+        assert!(stream.next_object().is_none());
+        stream.push(Some(b"{\"value\": 3}\n"));
+        assert!(
+            stream
+                .next_object()
+                .unwrap()
+                .object
+                .and_then(record_json::parse)
+                .is_err()
+        );
     }
 
     #[test]

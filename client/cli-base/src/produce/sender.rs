@@ -91,9 +91,24 @@ impl<'a> Sender<'a> {
             None if input.null => Division::Delimiter(b"\0"),
             None if input.raw => Division::Batches,
             None if input.whole || are_files_whole => Division::Whole,
-            None if input.json => Division::Objects,
+            None if input.json
+                || (self.has_only_json() && self.arguments.record.key_separator.is_none()) =>
+            {
+                Division::Objects
+            }
             None => Division::Delimiter(b"\n"),
         }
+    }
+
+    /// Whether every part has JSON, so that a blank one means nothing.
+    fn has_only_json(&self) -> bool {
+        let ProduceArguments {
+            input,
+            record,
+            schemas,
+            ..
+        } = self.arguments;
+        input.json || schemas.name_a_value_schema() && !record.tombstones
     }
 
     fn has_enough(&self) -> bool {
@@ -147,7 +162,10 @@ impl<'a> Sender<'a> {
         let unreadable = |error| CommandError::Failed(format!("cannot read {name}: {error}"));
         let mut input = source.and_then(Input::read_from).map_err(unreadable)?;
         if let Division::Objects = self.division() {
-            let mut stream = JsonStream::new();
+            let mut stream = match self.arguments.input.json {
+                true => JsonStream::new(),
+                false => JsonStream::of_values(),
+            };
             while !self.has_enough() && !(self.is_stopped)() {
                 let piece = input.next().await.map_err(unreadable)?;
                 stream.push(piece.as_deref());
@@ -286,7 +304,8 @@ impl<'a> Sender<'a> {
             return Ok(());
         }
         let (input, given) = (&self.arguments.input, &self.arguments.record);
-        if input.json && part.trim_ascii().is_empty() {
+        let is_line = input.messages.is_empty() && !matches!(self.division(), Division::Whole);
+        if (input.json || is_line && self.has_only_json()) && part.trim_ascii().is_empty() {
             self.blank_parts += 1;
             return Ok(());
         }

@@ -16,7 +16,7 @@ use highwater_client::config::{Role, Source};
 use highwater_schemas::{Catalog, Choice};
 use rustix::process::{Resource, Rlimit, setrlimit};
 
-pub use highwater_schemas::{JSON_BYTES_MAX, RECORD_BYTES_MAX, framed_id};
+pub use highwater_schemas::{JSON_BYTES_MAX, RECORD_BYTES_MAX, framed_id, hex_bytes};
 
 /// A request has the subject as its text. A response with this tag says that the bytes have no schema.
 pub const PLAIN: u8 = 0;
@@ -24,6 +24,8 @@ pub const PLAIN: u8 = 0;
 pub const DECODED: u8 = 1;
 /// The text is the reason.
 pub const FAILED: u8 = 2;
+/// A request to encode JSON. The response has the tag [`DECODED`], and the record as its body.
+pub const ENCODE: u8 = 3;
 /// How long files and failures are remembered.
 const REFRESH: Duration = Duration::from_secs(15);
 
@@ -79,10 +81,20 @@ pub fn message(tag: u8, text: &str, body: &[u8]) -> Vec<u8> {
     [head.as_flattened(), text.as_bytes(), body].concat()
 }
 
+fn file_of(directory: &str, subject: &str) -> Option<Choice> {
+    (!directory.is_empty()).then(|| Choice::in_directory(Path::new(directory), subject))?
+}
+
+/// Only a registry knows the id for the framing, so a file alone is not enough.
+fn encode(catalog: &mut Catalog, subject: &str, json: &[u8]) -> Vec<u8> {
+    match catalog.encode(json, &Choice::latest_of(subject)) {
+        Ok(record) => message(DECODED, "", &record),
+        Err(why) => message(FAILED, &why.to_string(), &[]),
+    }
+}
+
 fn respond(catalog: &mut Catalog, directory: &str, subject: &str, bytes: &[u8]) -> Vec<u8> {
-    let choice = (!directory.is_empty())
-        .then(|| Choice::in_directory(Path::new(directory), subject))
-        .flatten();
+    let choice = file_of(directory, subject);
     let decode = if subject.ends_with("-key") {
         Catalog::decode_key
     } else {
@@ -124,7 +136,7 @@ pub fn serve(arguments: &DecoderArguments) -> io::Result<()> {
     let mut refreshed = std::time::Instant::now();
     let mut head = Head::default();
     while socket.read_exact(head.as_flattened_mut()).is_ok() {
-        let [_, text_bytes, body_bytes] = head.map(|it| u32::from_le_bytes(it) as usize);
+        let [tag, text_bytes, body_bytes] = head.map(|it| u32::from_le_bytes(it) as usize);
         let mut request = vec![0; text_bytes + body_bytes];
         socket.read_exact(&mut request)?;
         let (subject, bytes) = request.split_at(text_bytes);
@@ -133,6 +145,9 @@ pub fn serve(arguments: &DecoderArguments) -> io::Result<()> {
             catalog.iter_mut().for_each(Catalog::refresh);
         }
         socket.write_all(&match &mut catalog {
+            Ok(it) if tag == usize::from(ENCODE) => {
+                encode(it, &String::from_utf8_lossy(subject), bytes)
+            }
             Ok(it) => respond(
                 it,
                 &arguments.schema_dir,

@@ -9,7 +9,7 @@ use clap::Args;
 use highwater_client::FetchedRecord;
 use highwater_client::config::Source;
 use highwater_client::consumer::Fetched;
-use highwater_schemas::{Catalog, Choice, Decoded, SchemaError};
+use highwater_schemas::{BytesForm, Catalog, Choice, Decoded, SchemaError};
 use serde_json::json;
 
 use crate::CommandError;
@@ -28,7 +28,8 @@ pub(crate) struct SchemaArguments {
     schema_registry: Option<String>,
     /// The schema of values, which are then JSON: an ID or SUBJECT[@VERSION] of the registry, or a .avsc,
     /// .proto, .desc or .json FILE. To produce, write FILE@ID, or FILE@none for no framing. A final
-    /// #MESSAGE chooses a Protobuf message other than the first.
+    /// #MESSAGE chooses a Protobuf message other than the first. A record that names its own schema is
+    /// read with that.
     #[arg(long, value_name = "SCHEMA", conflicts_with = "raw")]
     value_schema: Option<Choice>,
     /// The same for keys.
@@ -39,6 +40,10 @@ pub(crate) struct SchemaArguments {
 impl SchemaArguments {
     pub fn are_given(&self) -> bool {
         self.schema_registry.is_some() || self.name_a_schema()
+    }
+
+    pub fn name_a_value_schema(&self) -> bool {
+        self.value_schema.is_some()
     }
 
     pub fn name_a_schema(&self) -> bool {
@@ -62,6 +67,8 @@ pub(crate) type Reading = Option<Result<Decoded, String>>;
 pub(crate) struct Schemas {
     catalog: Catalog,
     choices: [Option<Choice>; 2],
+    /// The id in the first record that was read with a file.
+    assumed_ids: [Option<i32>; 2],
     warnings: u32,
 }
 
@@ -83,8 +90,30 @@ impl Schemas {
         Ok(Schemas {
             catalog,
             choices,
+            assumed_ids: [None; 2],
             warnings: 0,
         })
+    }
+
+    pub fn show_bytes_as(&mut self, form: BytesForm) {
+        self.catalog.bytes = form;
+    }
+
+    /// An Avro file can stand for only one id: another version may fit too, with its fields swapped.
+    fn check_assumption(&mut self, part: usize, decoded: &Decoded) -> Result<(), CommandError> {
+        let Some(id) = decoded.assumed_id.filter(|_| decoded.format == "Avro") else {
+            return Ok(());
+        };
+
+        let first = *self.assumed_ids[part].get_or_insert(id);
+        if first != id {
+            return Err(CommandError::Failed(format!(
+                "the records name the schemas {first} and {id}, so some may have been misread; pass \
+                 --schema-registry, or write {}@ID",
+                decoded.schema
+            )));
+        }
+        Ok(())
     }
 
     /// An unavailable registry is an error, so that a group commits nothing that was not readable.
@@ -120,7 +149,14 @@ impl Schemas {
                 }
                 other => other.map(|it| it.map(Ok)),
             });
-        Ok([key?, value?])
+
+        let readings = [key?, value?];
+        for (part, reading) in readings.iter().enumerate() {
+            if let Some(Ok(decoded)) = reading {
+                self.check_assumption(part, decoded)?;
+            }
+        }
+        Ok(readings)
     }
 
     /// Returns the bytes of those parts that have a schema. A flag overrides the schema that a part names.
@@ -135,6 +171,9 @@ impl Schemas {
             };
             let choice = match (&self.choices[at], schema) {
                 (None, None) => continue,
+                (Some(choice), Some(text)) if let Ok(own) = text.parse() => {
+                    &choice.or_message_of(own)
+                }
                 (Some(choice), _) => choice,
                 // The input may be anybody's, so it opens no file.
                 (None, Some(text)) => &text

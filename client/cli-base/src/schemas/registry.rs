@@ -105,6 +105,14 @@ pub(crate) fn connect(url: Option<&str>, sources: &[Source]) -> Result<Option<Ge
     Ok(Some(Box::new(move |path| registry.get(path))))
 }
 
+/// A registry has codes for a missing subject, version or schema. Any other 404 is of a wrong URL.
+fn is_about_a_schema(error: &[u8]) -> bool {
+    let code = serde_json::from_slice(error)
+        .ok()
+        .and_then(|it: serde_json::Value| it["error_code"].as_u64());
+    matches!(code, Some(40401..=40499))
+}
+
 impl Registry {
     fn get_from(&self, url: &str, path: &str) -> Result<Vec<u8>, SchemaError> {
         let mut request = self.agent.get(format!("{url}/{path}"));
@@ -113,26 +121,37 @@ impl Registry {
         }
         let failed =
             |why: &str| SchemaError::Unavailable(format!("the schema registry {url} {why}"));
-        let body = request.call().and_then(|mut it| {
-            it.body_mut()
+        let request = request.config().http_status_as_error(false).build();
+        let response = request.call().and_then(|mut response| {
+            let body = response
+                .body_mut()
                 .with_config()
                 .limit(SCHEMA_BYTES_MAX as u64)
-                .read_to_vec()
+                .read_to_vec()?;
+            Ok((response.status().as_u16(), body))
         });
-        body.map_err(|error| match error {
-            ureq::Error::StatusCode(404) => {
-                format!("the registry {url} does not have /{path}").into()
-            }
-            ureq::Error::StatusCode(403) => format!("the registry {url} denies /{path}").into(),
-            ureq::Error::StatusCode(401) => {
-                failed(&format!("needs a valid login; set {PASSWORD} or {TOKEN}"))
-            }
+        let (status, body) = response.map_err(|error| match error {
             ureq::Error::BodyExceedsLimit(_) => "it has more than 4 MiB".to_owned().into(),
             _ if error.to_string().contains("UnknownIssuer") => failed(&format!(
                 "has an untrusted certificate; set {PREFIX}ssl.ca.location"
             )),
             _ => failed(&format!("is unavailable: {error}")),
-        })
+        })?;
+
+        match status {
+            200..300 => Ok(body),
+            404 if is_about_a_schema(&body) => {
+                Err(format!("the registry {url} does not have /{path}").into())
+            }
+            404 => Err(failed(&format!("has no route /{path}; check the URL"))),
+            401 => Err(failed(&format!(
+                "needs a valid login; set {PASSWORD} or {TOKEN}"
+            ))),
+            403 => Err(failed(&format!(
+                "denies /{path}; give this login the right to read it"
+            ))),
+            _ => Err(failed(&format!("is unavailable: status {status}"))),
+        }
     }
 
     /// Tries each URL, and a single one twice.
