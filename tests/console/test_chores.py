@@ -53,6 +53,17 @@ def schemas(it: Console, cluster: Cluster) -> None:
     it.open("topics/records", topic="venues")
     it.shows('{"name":"XLON"}')
 
+    command(cluster, "topic", "create", "parties")
+    it.open("topics/records", topic="parties")
+    it.press("Produce a record")
+    it.submit("Produce", valueForm="schema", value='{"name": 5}')
+    it.shows("name: 5 is not of type string")
+    it.submit("Produce", value='{"name": "Al"}')
+    it.shows('{"name":"Al"}')
+    assert command(cluster, "consume", "parties", "--tail=1") == "\0\0\0\0\1\4Al\n"
+    it.submit("Show", value="hex:416C")
+    it.shows("1 found in 1 of 1")
+
 
 def bytes_and_tombstones(it: Console, cluster: Cluster) -> None:
     it.open("topics/records", topic="trades")
@@ -151,7 +162,7 @@ def deletions(it: Console, cluster: Cluster) -> None:
 def test_everyday_jobs_work_through_another_node(args: Namespace, path: Path) -> None:
     shutil.copy(SAMPLES / "venue.proto", path / "venues-value.proto")
     with Registry() as registry:
-        party = registry.register("party", schema=(SAMPLES / "party.avsc").read_text())
+        party = registry.register("parties-value", schema=(SAMPLES / "party.avsc").read_text())
         registry.register("trades-value", schema=(SAMPLES / "trade.avsc").read_text(),
                           references=[party | {"name": "desk.Party"}])
         sets = [*SETS, f"schema_registry_url={registry.url}", f"schema_dir={path}"]

@@ -32,7 +32,7 @@ VALID: dict[str, Any] = {
     "node": 1, "action": "resume", "user": "admin", "password": "new", "replace": True,
     "principal": "User:guest", "host": "*", "resource_type": "Topic", "name": "*", "limit": 1,
     "pattern_type": "Literal", "operation": "All", "permission": "Allow",
-    "role": "Group:a", "member": "User:guest",
+    "role": "Group:a", "member": "User:guest", "json": "1",
     "entity": {"user": "admin"}, "quota": "producer_byte_rate", "before": 0, "id": "secret-writer",
 }
 ODD: tuple[object, ...] = (

@@ -159,6 +159,7 @@ ROUTES = {
     "/v1/sso": ("", 405),
     "/v1/cluster/nodes": ("", 405),
     "/v1/cluster/elections": ("", 405),
+    "/v1/cluster/encoded": ("", 405),
     "/v1/cluster/previews": ("", 405),
     "/v1/cluster/partitions": ("topic=app", 200),
     "/v1/cluster/settings": ("topic=app", 403),

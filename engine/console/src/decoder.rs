@@ -7,8 +7,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use highwater_cli_base::schemas::decoder::{
-    DECODED, DecoderArguments, FAILED, Head, JSON_BYTES_MAX, PLAIN, RECORD_BYTES_MAX, framed_id,
-    message,
+    DECODED, DecoderArguments, ENCODE, FAILED, Head, JSON_BYTES_MAX, PLAIN, RECORD_BYTES_MAX,
+    framed_id, message,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
@@ -57,11 +57,11 @@ impl Process {
         Ok(Process { child, socket })
     }
 
-    async fn exchange(&mut self, subject: &str, bytes: &[u8]) -> io::Result<Reading> {
+    async fn exchange(&mut self, tag: u8, subject: &str, bytes: &[u8]) -> io::Result<Reading> {
         // One byte more than the limit is enough to be rejected.
         self.socket
             .write_all(&message(
-                PLAIN,
+                tag,
                 subject,
                 &bytes[..bytes.len().min(RECORD_BYTES_MAX + 1)],
             ))
@@ -105,15 +105,44 @@ impl Decoder {
         let Some((arguments, bytes)) = self.arguments.as_ref().zip(bytes).filter(is_wanted) else {
             return Reading::Plain;
         };
+        self.ask(arguments, PLAIN, &format!("{topic}-{part}"), bytes)
+            .await
+    }
+
+    /// Encodes JSON with the registry's latest schema for this part of the topic's records.
+    pub async fn encode(&self, topic: &str, part: &str, json: &[u8]) -> Result<Vec<u8>, String> {
+        let has_registry = |it: &&DecoderArguments| {
+            !(it.schema_registry_url.is_empty() && it.schema_registry_file.is_empty())
+        };
+        let arguments = self
+            .arguments
+            .as_ref()
+            .filter(has_registry)
+            .ok_or("this node has no schema_registry_url")?;
+        match self
+            .ask(arguments, ENCODE, &format!("{topic}-{part}"), json)
+            .await
+        {
+            Reading::Decoded { json: record, .. } => Ok(record),
+            Reading::Failed(why) => Err(why),
+            Reading::Plain => Err("the encoder has returned nothing".into()),
+        }
+    }
+
+    async fn ask(
+        &self,
+        arguments: &DecoderArguments,
+        tag: u8,
+        subject: &str,
+        bytes: &[u8],
+    ) -> Reading {
         let mut slot = self.process.lock().await;
         // It is put back only after a whole exchange, so that no response is left for the next record.
         let mut process = match slot.take().map_or_else(|| Process::start(arguments), Ok) {
             Ok(it) => it,
             Err(error) => return Reading::Failed(format!("the decoder cannot start: {error}")),
         };
-        match tokio::time::timeout(TIMEOUT, process.exchange(&format!("{topic}-{part}"), bytes))
-            .await
-        {
+        match tokio::time::timeout(TIMEOUT, process.exchange(tag, subject, bytes)).await {
             Ok(Ok(reading)) => {
                 *slot = Some(process);
                 reading

@@ -67,7 +67,12 @@ type Move = {
   copied_bytes: number | null;
 };
 
-type Share = { log_bytes: number; bytes_in: number; bytes_out: number; tier?: { bucket_bytes: number; known_partitions: number } | null };
+type Share = {
+  log_bytes: number;
+  bytes_in: number;
+  bytes_out: number;
+  tier?: { bucket_bytes: number; known_partitions: number } | null;
+};
 type Topic = {
   topic: string;
   partitions: number;
@@ -83,7 +88,13 @@ type Compaction = {
   percent: number | null;
   blocked: string | null;
 };
-type Tier = { local_start: number; uploaded_end: number | null; bucket_bytes: number; lag_bytes: number; problem: string | null };
+type Tier = {
+  local_start: number;
+  uploaded_end: number | null;
+  bucket_bytes: number;
+  lag_bytes: number;
+  problem: string | null;
+};
 type Partition = {
   partition: number;
   leader: number | null;

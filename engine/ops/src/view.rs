@@ -41,6 +41,20 @@ impl Restriction {
 }
 
 impl View {
+    /// Whether a produce request of this user for the topic would be allowed.
+    #[must_use]
+    pub fn may_produce(&self, topic: &str) -> bool {
+        let enforced = self
+            .restriction
+            .as_ref()
+            .filter(|it| !matches!(it.mode, Mode::Off | Mode::Audit));
+        enforced.is_none_or(|it| {
+            it.acls
+                .decide(&it.subject, Operation::Write, (ResourceType::Topic, topic))
+                .allows()
+        })
+    }
+
     pub(crate) fn cores(&self) -> Result<&dyn Cores, NotReady> {
         self.node.cores().and(Ok(self))
     }

@@ -186,15 +186,7 @@ pub(super) async fn download(caller: &Caller, it: &Arguments) -> Outcome<Respons
 }
 
 pub(super) async fn download_here(caller: &Caller, it: Download) -> Outcome<Option<String>> {
-    let is_key = match &it.part[..] {
-        "key" => true,
-        "value" => false,
-        other => {
-            return Err(Failure::invalid(format!(
-                "part is {other:?}; allowed is key or value"
-            )));
-        }
-    };
+    let is_key = is_key(&it.part)?;
     let (offset, mut found) = (it.offset, None);
     let call = FetchBatches {
         topic: &it.topic,
@@ -210,6 +202,38 @@ pub(super) async fn download_here(caller: &Caller, it: Download) -> Outcome<Opti
     })
     .map_err(|why| unreadable(offset, &why))?;
     Ok(found)
+}
+
+/// The bytes of JSON under the topic's schema, for [`produce`].
+pub(super) async fn encode(caller: &Caller, it: &Arguments) -> Outcome {
+    let (topic, _) = caller.topic(it).await?;
+    let part = it.text("part")?;
+    is_key(&part)?;
+    // The node reads the schema with its own login, and errors show parts of it.
+    if !caller.view.may_produce(&topic) {
+        return Err(Failure(
+            StatusCode::FORBIDDEN,
+            format!("you may not write to the topic {topic}"),
+        ));
+    }
+
+    let encoded = caller
+        .console
+        .decoder
+        .encode(&topic, &part, it.text("json")?.as_bytes())
+        .await;
+    let bytes = encoded.map_err(|why| Failure::invalid(format!("the {part}: {why}")))?;
+    Ok(json!({"base64": BASE64_STANDARD.encode(bytes)}))
+}
+
+fn is_key(part: &str) -> Outcome<bool> {
+    match part {
+        "key" => Ok(true),
+        "value" => Ok(false),
+        other => Err(Failure::invalid(format!(
+            "part is {other:?}; allowed is key or value"
+        ))),
+    }
 }
 
 pub(super) async fn produce(caller: &Caller, it: &Arguments) -> Outcome {

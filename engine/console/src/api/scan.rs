@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use highwater_cli_base::schemas::decoder::hex_bytes;
 use highwater_client::Isolation;
 use highwater_client::calls::{
     ActiveProducer, BatchReader, DescribeProducers, FetchBatches, FetchIsolated, ReadBatch,
@@ -122,8 +123,17 @@ fn excerpt(bytes: Option<&[u8]>, reading: Reading, max: usize) -> Option<Excerpt
     })
 }
 
+/// A filter like `hex:00ff` also searches the stored bytes, in which a schema keeps a field of bytes whole.
+fn has_hex(finder: &Finder<'_>, bytes: &[u8]) -> bool {
+    let wanted = str::from_utf8(finder.needle()).ok().and_then(hex_bytes);
+    wanted.is_some_and(|it| !it.is_empty() && memchr::memmem::find(bytes, &it).is_some())
+}
+
 /// Searches the JSON of what decodes, and otherwise the bytes or the number that they may be.
 fn contains(finder: &Finder<'_>, bytes: Option<&[u8]>, reading: &Reading) -> bool {
+    if has_hex(finder, bytes.unwrap_or_default()) {
+        return true;
+    }
     if let Reading::Decoded { json, .. } = reading {
         return finder.find(json).is_some();
     }
@@ -160,7 +170,9 @@ impl Scanner<'_> {
         let mut headers = record
             .headers()
             .map(|it| [it.key.as_bytes(), b"=", it.value.unwrap_or_default()].concat());
-        if !in_header.needle().is_empty() && !headers.any(|it| in_header.find(&it).is_some()) {
+        if !in_header.needle().is_empty()
+            && !headers.any(|it| in_header.find(&it).is_some() || has_hex(in_header, &it))
+        {
             return;
         }
         let decoder = &self.caller.console.decoder;

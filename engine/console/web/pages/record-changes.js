@@ -7,7 +7,12 @@ import { h, warnings } from "../dom.js";
 import { assignments, dialog, field, input, select } from "../forms.js";
 import { figure, table } from "../table.js";
 
-const FORMS = { text: "Text", hex: "Bytes in hex", base64: "Bytes in base64" };
+const FORMS = {
+  text: "Text",
+  hex: "Bytes in hex",
+  base64: "Bytes in base64",
+  schema: "JSON for the registry's latest schema",
+};
 
 /** @param {string} topic */
 export function produceRecord(topic) {
@@ -28,12 +33,16 @@ export function produceRecord(topic) {
       if (isTombstone && (it.value || !it.key)) throw new Error("A tombstone has a key and no value.");
       const base64 = it.keyForm !== "text" || (it.valueForm !== "text" && !isTombstone);
       /** @param {string} name */
-      const part = (name) => (base64 ? encode(it[name], it[`${name}Form`]) : it[name]);
+      const part = async (name) => {
+        const form = it[`${name}Form`];
+        if (form !== "schema") return base64 ? encode(it[name], form) : it[name];
+        return (await send("POST", "cluster/encoded", { topic, part: name, json: it[name] })).base64;
+      };
       const { partition, offset } = await send("POST", "cluster/records", {
         topic,
         base64,
-        key: it.key ? part("key") : null,
-        value: isTombstone ? null : part("value"),
+        key: it.key ? await part("key") : null,
+        value: isTombstone ? null : await part("value"),
         headers: assignments(it.headers),
         partition: it.partition || null,
       });
