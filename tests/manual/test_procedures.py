@@ -271,7 +271,7 @@ def test_named_commands_and_options_exist(args: Namespace) -> None:
     unknown, count = [], 0
     for page in [ROOT / "README.md", *DOCS.rglob("*.md")]:
         text = page.read_text(encoding="utf-8").replace("\\\n", "")
-        for line in re.findall(r"(?m)(?:^ *|`|\| )highwater ([a-z][^`|#\n]*)", text):
+        for line in re.findall(r"(?m)(?:^ *|^\$ |`|\| )highwater ([a-z][^`|#\n]*)", text):
             words, command = line.split(), list[str]()
             while words and words[0] in subcommands(*command):
                 command.append(words.pop(0))
