@@ -207,8 +207,11 @@ async fn pump(
                 }
             }
         }
-        // Callers that keep the queue filled must not keep the sender from running.
-        tokio::task::yield_now().await;
+        // Callers that keep the queue filled must not keep the sender from running. With an empty queue
+        // this task waits anyway, and a yield would cost one more poll of the sockets.
+        if !queue.is_empty() {
+            tokio::task::yield_now().await;
+        }
     }
 }
 

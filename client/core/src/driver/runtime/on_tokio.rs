@@ -3,11 +3,13 @@
 //! Readiness is waited for and then the socket is tried, so there is nothing to take back when an
 //! operation is given up.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::time::Duration;
 
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
@@ -84,12 +86,13 @@ impl Writer for OwnedWriteHalf {
     }
 }
 
-async fn read_some(half: &OwnedReadHalf, buffer: &mut [u8]) -> io::Result<usize> {
+/// Unlike `try_read`, this takes a short read for an empty socket, which saves a call for each response.
+async fn read_some(half: &mut OwnedReadHalf, buffer: &mut [u8]) -> io::Result<usize> {
+    let mut buffer = ReadBuf::new(buffer);
     loop {
-        half.readable().await?;
-        match half.try_read(buffer) {
+        match poll_fn(|cx| Pin::new(&mut *half).poll_read(cx, &mut buffer)).await {
             Err(error) if is_not_ready(&error) => {}
-            settled => return settled,
+            settled => return settled.map(|()| buffer.filled().len()),
         }
     }
 }

@@ -195,6 +195,10 @@ impl Queue {
         self.has_room.notify_waiters();
     }
 
+    pub fn is_empty(&self) -> bool {
+        lock(&self.waiting).commands.is_empty()
+    }
+
     pub fn recycle(&self, mut records: Records) {
         // The memory of an unusually large record is freed.
         if records.bytes.capacity() <= 4 * BYTES_WAITING_MAX {
