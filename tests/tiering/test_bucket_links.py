@@ -4,6 +4,7 @@ import base64
 import contextlib
 import itertools
 import json
+import shutil
 import socket
 import threading
 import time
@@ -100,6 +101,47 @@ def test_an_archived_object_fails_only_its_own_offsets(args, path):
         (partition,) = json.loads(report.stdout)
         assert [it.partition(" object")[0] for it in partition["problems"]] == [
             f"offsets {offset} to {offset}: the store has archived" for offset in (40, 70)]
+
+
+def test_a_backup_takes_no_records_while_its_last_object_is_archived(args, path):
+    with mock_store(path) as store:
+        for end in (len(LINES), 2 * len(LINES)):
+            with serving(args, path, store, "tier_upload_interval_ms=500") as broker:
+                fill(broker)
+                enable(broker)
+                wait_for(broker, "local_start", end)
+            shutil.copytree(path / "data", path / f"copy-{end}" / "data")
+
+        store.intercept = lambda it: ARCHIVED if it.headers["Range"] else None
+        with serving(args, path / f"copy-{len(LINES)}", store) as backup:
+            command(backup, "tier", "claim", "--yes", "--accept-loss")
+            time.sleep(3)
+            assert "has archived" in tier(backup)["problem"] and tier(backup)["held"]
+
+            store.intercept = lambda _: None
+            wait_for(backup, "held", False)
+            assert kafka.produce(backup.connect(), "jobs", record_batch()) == (0, 2 * len(LINES))
+
+
+def test_a_backlog_does_not_hold_up_a_quiet_topic(args, path):
+    with mock_store(path) as store, serving(args, path, store, "tier_object_bytes=1MiB") as broker:
+        arrived, released = threading.Event(), threading.Event()
+
+        def stall_large(request):
+            if len(request.body) > 600_000:
+                arrived.set()
+                released.wait(60)
+
+        store.intercept = stall_large
+        command(broker, "topic", "create", "quiet")
+        for topic, size in [*5 * [("jobs", 900_000)], ("quiet", 20_000)]:
+            assert kafka.produce(broker.connect(), topic, record_batch([bytes(size)]))[0] == 0
+        enable(broker)
+        assert arrived.wait(30)
+
+        command(broker, "config", "set", "quiet", "remote.storage.enable=true")
+        wait_for(broker, "uploaded_end", 1, "quiet")
+        released.set()
 
 
 @pytest.mark.alone

@@ -10,7 +10,7 @@ use highwater_base::mutants::mutant;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use self::listing::{LOOK_BACK, last_sequences, signpost};
+use self::listing::{LOOK_BACK, every_sequence, last_sequences, signpost};
 use crate::bucket::{Bucket, TierError};
 use crate::format::{Flaw, require, seal_as, unseal_extended};
 
@@ -150,13 +150,34 @@ impl<T: Body> Version<T> {
         }
 
         signpost(bucket, directory, next.sequence).await;
-        let old = all
-            .into_iter()
-            .filter(|it| it.saturating_add(T::KEPT) <= next.sequence);
         // The next commit repeats a deletion that fails.
-        let _ = bucket
-            .delete(old.map(|it| key(directory, it)).collect())
-            .await;
+        let _ = next.delete_old(bucket, directory, &all).await;
         Ok(next)
+    }
+
+    async fn delete_old(
+        &self,
+        bucket: &dyn Bucket,
+        directory: &str,
+        listed: &[u64],
+    ) -> Result<(), TierError> {
+        let old_keys = |sequences: &[u64]| {
+            let old = sequences
+                .iter()
+                .filter(|it| it.saturating_add(T::KEPT) <= self.sequence);
+            Vec::from_iter(old.map(|it| key(directory, *it)))
+        };
+
+        let keys = old_keys(listed);
+        let has_backlog = keys.len() as u64 >= LOOK_BACK / 2;
+        bucket.delete(keys).await?;
+
+        // Deletions have failed for so long that more versions may be left before the listed ones.
+        if has_backlog {
+            bucket
+                .delete(old_keys(&every_sequence(bucket, directory).await?))
+                .await?;
+        }
+        Ok(())
     }
 }

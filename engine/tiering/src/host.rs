@@ -28,7 +28,7 @@ use crate::host::draft::Draft;
 use crate::host::holds::Holds;
 use crate::host::jobs::{CLEANINGS_MAX, HEAD_JOBS_MAX, Session, UPLOADS_MAX};
 use crate::host::leader::{Context, Leader, Stage};
-use crate::host::outage::Outage;
+use crate::host::outage::Outages;
 use crate::host::queue::Queue;
 use crate::owner::Renewal;
 
@@ -104,7 +104,7 @@ pub struct Tiering {
     work: Work,
     cache: Cache,
     holds: Holds,
-    outage: Outage,
+    outages: Outages,
     /// See [`Tiering::pause`].
     is_paused: bool,
     /// The results that have arrived during a pause: at most one for each job or read under way.
@@ -144,7 +144,7 @@ impl Tiering {
             work: Work::default(),
             cache: Cache::new(config.memory_bytes / 2, config.chunk_bytes),
             holds: Holds::default(),
-            outage: Outage::default(),
+            outages: Outages::default(),
             is_paused: false,
             postponed: VecDeque::new(),
             renewal: Renewal::default(),
@@ -282,7 +282,7 @@ impl Tiering {
             store,
             prng: &mut self.prng,
             holds: &mut self.holds,
-            outage: &mut self.outage,
+            outages: &mut self.outages,
             renewal: self.renewal,
             writes_from_ns: self.writes_from_ns,
             out: &mut self.outputs,

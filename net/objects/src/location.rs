@@ -20,7 +20,7 @@ use crate::uploads::Pace;
 const URLS: &str = "tier_url must be s3://BUCKET[/PREFIX], gs://BUCKET[/PREFIX], az://CONTAINER[/PREFIX] \
                     or file:///DIRECTORY, without keys or a query";
 const PROXIES: &str = "tier_proxy must be http(s)://HOST:PORT, or file:PATH of a file that has \
-                       http(s)://USER:PASSWORD@HOST:PORT";
+                       http(s)://USER:PASSWORD@HOST:PORT with the login percent-encoded";
 
 /// The settings `tier_*` of these names. An empty one has its default.
 #[derive(Clone, Debug, Default)]

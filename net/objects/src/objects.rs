@@ -23,6 +23,7 @@ use crate::uploads::{BULK_BYTES, Window};
 
 /// So many last bytes identify an object, because each format ends with the checksums of the rest.
 const COMPARED_BYTES: usize = 64 << 10;
+const LARGE_BYTES: usize = 512 << 10;
 
 /// A bucket. It writes nothing until the store has passed the probe.
 #[derive(Clone, Debug)]
@@ -33,7 +34,9 @@ struct Shared {
     store: Store,
     is_probed: AtomicBool,
     retries: Retries,
-    window: Window,
+    /// The objects of quiet partitions do not queue behind the backlog of a busy one.
+    small_uploads: Window,
+    large_uploads: Window,
     /// Each read takes a thread and a descriptor, and a restore asks for a thousand at once.
     reads: Semaphore,
 }
@@ -44,7 +47,8 @@ impl Objects {
             store,
             is_probed: false.into(),
             retries: Retries::default(),
-            window: Window::default(),
+            small_uploads: Window::default(),
+            large_uploads: Window::default(),
             reads: Semaphore::new(REQUESTS_MAX),
         }))
     }
@@ -145,8 +149,13 @@ impl Shared {
 
     async fn create(&self, key: &str, parts: &[SharedSlice]) -> Result<(), Failure> {
         let bytes = total_bytes(parts);
+        let window = if bytes < LARGE_BYTES {
+            &self.small_uploads
+        } else {
+            &self.large_uploads
+        };
         let upload = match is_object_key(key) && bytes >= BULK_BYTES {
-            true => Some(self.window.admit(bytes).await),
+            true => Some(window.admit(bytes).await),
             false => None,
         };
 
@@ -155,7 +164,7 @@ impl Shared {
                 return Ok(());
             };
             if upload.is_some() && matches!(failure.kind, Kind::Throttled | Kind::Stalled) {
-                self.window.halve();
+                window.halve();
             }
 
             let may_have_landed = match failure.kind {

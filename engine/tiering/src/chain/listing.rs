@@ -14,7 +14,7 @@ const SIGNPOST: &str = "0-signpost-";
 const VERSIONS_PER_SIGNPOST: u64 = 128;
 /// More names than a short chain has, so that one request lists it.
 const FIRST_NAMES: usize = 6;
-/// How far before a known version a listing starts. Within that distance failed deletions are repeated.
+/// How far before a known version a listing starts.
 pub(super) const LOOK_BACK: u64 = 64;
 
 /// The sequences of all versions after `after`, ascending.
@@ -77,6 +77,14 @@ pub(super) async fn last_sequences(
     known: u64,
 ) -> Result<Vec<u64>, TierError> {
     Ok(list_end(bucket, directory, known).await?.sequences)
+}
+
+/// All sequences, at the cost of skipping every deleted one.
+pub(super) async fn every_sequence(
+    bucket: &dyn Bucket,
+    directory: &str,
+) -> Result<Vec<u64>, TierError> {
+    Ok(list_after(bucket, directory, 0).await?.sequences)
 }
 
 /// The sequences that a chain keeps, ascending. Strays before a long run of deleted ones may be left out.

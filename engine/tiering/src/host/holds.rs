@@ -57,6 +57,13 @@ impl Holds {
         );
     }
 
+    /// The log's hold, if it has one, lasts until the comparison.
+    pub fn confirm(&mut self, log: LogId) {
+        self.by_log
+            .entry(log)
+            .and_modify(|hold| hold.is_short = true);
+    }
+
     pub fn end(&mut self, log: LogId, out: &mut Vec<Output>) {
         self.forget(log);
         out.push(Output::Release(log));

@@ -30,7 +30,7 @@ use crate::host::draft::Draft;
 use crate::host::forecast::expiry;
 use crate::host::holds::Holds;
 use crate::host::jobs::{Config, Done, Job, Output, Session, job};
-use crate::host::outage::{Outage, Rest};
+use crate::host::outage::{Outages, Rest};
 use crate::host::settings::{Permission, Role, Settings};
 use crate::lineage::Note;
 use crate::object::put_object;
@@ -70,7 +70,7 @@ pub(super) struct Context<'a> {
     pub store: &'a mut Store,
     pub prng: &'a mut Prng,
     pub holds: &'a mut Holds,
-    pub outage: &'a mut Outage,
+    pub outages: &'a mut Outages,
     pub renewal: Renewal,
     /// No leader takes a head over before this time.
     pub writes_from_ns: u64,

@@ -3,9 +3,16 @@
 //! The partitions take turns to try, and each tries at least once per upload interval. When one succeeds,
 //! all others stop resting, so the end of an outage is noticed as soon as with a single partition.
 
+use std::collections::BTreeMap;
+
 use highwater_base::Now;
 
-/// See the module.
+use crate::bucket::BucketId;
+
+/// One for each bucket, so that a bucket that stays down does not take the turns of another.
+pub(super) type Outages = BTreeMap<BucketId, Outage>;
+
+/// The turns at one bucket.
 #[derive(Debug, Default)]
 pub(super) struct Outage {
     /// The time of the last turn that was given out.

@@ -8,7 +8,6 @@ use highwater_base::record_batch::batches_in;
 use highwater_base::{Offset, SharedSlice, Timestamp};
 use highwater_store::{LogId, Store};
 
-use crate::bucket::BucketId;
 use crate::format::Extent;
 use crate::head::Span;
 use crate::host::cache::{Cache, Miss, Search, Source};
@@ -37,14 +36,10 @@ pub struct Records {
 impl Settings {
     /// Where the log's records are read from an offset on.
     pub(super) fn source(&self, from: i64) -> Source {
-        let (bucket, is_foreign) = match self.role {
-            Role::Attached { bucket, .. } => (bucket, true),
-            _ => (BucketId::Own, from < self.resumes_at),
-        };
         Source {
-            bucket,
+            bucket: self.bucket(),
             prefix: self.prefix,
-            is_foreign,
+            is_foreign: self.is_attached() || from < self.resumes_at,
         }
     }
 }

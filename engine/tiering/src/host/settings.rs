@@ -84,6 +84,13 @@ impl Settings {
         }
     }
 
+    pub(super) fn bucket(&self) -> BucketId {
+        match self.role {
+            Role::Attached { bucket, .. } => bucket,
+            _ => BucketId::Own,
+        }
+    }
+
     pub fn is_attached(&self) -> bool {
         matches!(self.role, Role::Attached { .. })
     }

@@ -18,6 +18,7 @@ struct Versioned {
     markers: RefCell<BTreeSet<String>>,
     /// The markers that listings have passed over.
     skipped: Cell<usize>,
+    denies_deletions: bool,
 }
 
 impl Bucket for Versioned {
@@ -27,6 +28,9 @@ impl Bucket for Versioned {
         operation: Operation,
     ) -> LocalBoxFuture<'_, Result<Reply, TierError>> {
         if let Operation::Delete = operation {
+            if self.denies_deletions {
+                return Box::pin(async { Err(TierError::Unavailable("denied".into())) });
+            }
             self.markers.borrow_mut().insert(key.clone());
         }
         if let Operation::List(names) = &operation {
@@ -140,4 +144,19 @@ fn all_catalogs_are_found_before_the_last_signpost() {
     let kept = now(sequences(&bucket.objects, CATALOG)).unwrap();
     assert!((256..300).contains(&kept.len()), "{}", kept.len());
     assert_eq!(now(sequences(&bucket, CATALOG)), Ok(kept));
+}
+
+#[test]
+fn old_versions_are_deleted_after_a_long_denial() {
+    let mut bucket = Versioned {
+        denies_deletions: true,
+        ..Versioned::default()
+    };
+    bucket.extend(150);
+    bucket.denies_deletions = false;
+    bucket.extend(1);
+    assert_eq!(
+        now(sequences(&bucket.objects, OWNER)),
+        Ok(vec![148, 149, 150, 151])
+    );
 }

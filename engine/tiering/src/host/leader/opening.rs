@@ -28,7 +28,7 @@ pub struct Found {
     renewal: Renewal,
     log_end: i64,
     /// The bucket's batch with the last offset that both have, where the head alone does not decide.
-    counterpart: Option<BatchHeader>,
+    counterpart: Result<Option<BatchHeader>, TierError>,
 }
 
 fn offsets_from(span: &Span, from: i64) -> u64 {
@@ -57,16 +57,16 @@ impl Leader {
             let counterpart = match spans.into_iter().find(|span| span.end > log_end) {
                 Some(span) if span.start >= log_end => {
                     let dropped = head.body.as_of(i64::MIN);
-                    dropped.batch_at(bucket, prefix, log_end - 1).await?
+                    dropped.batch_at(bucket, prefix, log_end - 1).await
                 }
-                Some(span) => span.batch_at(bucket, prefix, log_end - 1).await?,
+                Some(span) => span.batch_at(bucket, prefix, log_end - 1).await,
                 None if is_compacted && head.author.owner != renewal.owner => {
                     head.body
                         .span
                         .batch_at(bucket, prefix, head.body.span.end - 1)
-                        .await?
+                        .await
                 }
-                None => None,
+                None => Ok(None),
             };
 
             // The owner is read last. If that is this cluster, a head of another one is a former owner's.
@@ -110,6 +110,18 @@ impl Leader {
             Ok(()) | Err(_) => {}
         }
 
+        let counterpart = match &found.counterpart {
+            Ok(counterpart) => *counterpart,
+            Err(error) => {
+                // The head alone shows that new records would take the offsets of uploaded ones.
+                let head = &found.head.body;
+                if head.span.end.max(head.complete().end) > found.log_end && !mutant("O74") {
+                    cx.holds.confirm(self.session.log);
+                }
+                return self.stay_closed(cx, error);
+            }
+        };
+
         self.foreign_cut = self
             .find_foreign_cut(&found)
             .map(|it| (it.span.start, it.reason));
@@ -119,7 +131,7 @@ impl Leader {
             may_write,
             keeps_hidden: None,
             log_end: found.log_end,
-            counterpart: found.counterpart,
+            counterpart,
         }));
         self.stage = Stage::Comparing;
     }
