@@ -25,14 +25,14 @@ Missed targets do not change the exit code; it is 1 only when something could no
 examples:
   perf/run polling            three rounds: about six minutes
 """
-# The steps of docs/tuning.md: a name, the load's program, and the broker's settings.
+# The steps of docs/tuning.md: a name, and the broker's settings.
 STEPS = (
-    ("polling", client.OURS, ["idle=adaptive"]),
-    ("spin", client.OURS, ["idle=spin"]),
-    ("locked", client.OURS, ["idle=spin", "lock_memory=true"]),
+    ("polling", ["idle=adaptive"]),
+    ("spin", ["idle=spin"]),
+    ("locked", ["idle=spin", "lock_memory=true"]),
 )
 KEYS = ["responder_p50_ratio", "synced_p50_ratio", "synced_p99_ratio", "synced_rate_ratio",
-        *(f"step_{name}_ratio" for name, *_ in STEPS)]
+        *(f"step_{name}_ratio" for name, _ in STEPS)]
 TOPIC = "ticks"
 P99_LIMIT_US = 5000
 # Records per second. The search ends after two in a row that miss the limit.
@@ -100,7 +100,8 @@ def tuning_steps(bench: Bench) -> list[Line]:
     """Each step against a stock node with librdkafka."""
     samples: dict[str, list[float]] = defaultdict(list)
     for _ in range(bench.rounds):
-        for name, program, settings in (("stock", client.RDKAFKA, ["idle=adaptive"]), *STEPS):
+        for name, settings in (("stock", ["idle=adaptive"]), *STEPS):
+            program = client.RDKAFKA if name == "stock" else client.OURS
             with bench.start_broker(settings=settings) as node:
                 bench.create_topic(node, TOPIC)
                 figures = client.run(bench, program, "ping", node.address, TOPIC, bench.seconds)[0]
@@ -108,7 +109,7 @@ def tuning_steps(bench: Bench) -> list[Line]:
 
     stock = samples["stock"]
     return [Line(f"step_{name}_ratio", f"tuning step {name}, p50, against stock", "us", stock,
-                 samples[name], median(samples[name]) / median(stock)) for name, *_ in STEPS]
+                 samples[name], median(samples[name]) / median(stock)) for name, _ in STEPS]
 
 
 def measure(bench: Bench, _options: Namespace) -> list[Line]:
