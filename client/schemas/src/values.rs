@@ -82,13 +82,15 @@ pub(crate) fn exact_float<F: Float>(text: &str) -> Option<F> {
 
     let digits = significant_digits(text);
     let is_shortest = significant_digits(&serde_json::to_string(&number).ok()?) == digits;
-    // Other programs print a fixed number of digits, or a float as the double that it widens to.
+    // Other programs print 17 or more digits, or a float as the double that it widens to. Fewer
+    // fixed digits may be a price: 1234567.88 is how the float 1234567.875 rounds.
     let is_longer = || {
-        let decimals = usize::from(u8::try_from(digits.len().checked_sub(1)?).ok()?);
+        let decimals = usize::from(u8::try_from(digits.len().checked_sub(1)?).ok()?).max(16);
         let forms = [
             format!("{number:.decimals$e}"),
             format!("{number:e}"),
             format!("{:e}", number.into()),
+            serde_json::to_string(&number.into()).ok()?,
         ];
         Some(forms.iter().any(|form| significant_digits(form) == digits))
     };

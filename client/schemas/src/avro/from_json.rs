@@ -87,14 +87,15 @@ fn mismatch(json: &str, schema: &Schema) -> String {
     format!("{json:.60} is not {expected}")
 }
 
-/// Whether a branch takes a plain value as it is, instead of reading it as bytes, a time or a narrow float.
-fn is_literal(json: &str, branch: &Schema) -> bool {
-    match json.starts_with('"') {
-        true => matches!(
-            branch,
-            Schema::String | Schema::Enum(_) | Schema::Uuid(UuidSchema::String)
-        ),
-        false => !matches!(branch, Schema::Float) && Unit::of(branch).is_none(),
+/// How far a branch is from taking a plain value as it is, instead of reading it as a float, bytes
+/// or a time.
+fn distance(json: &str, branch: &Schema) -> u8 {
+    match branch {
+        Schema::String | Schema::Enum(_) | Schema::Uuid(UuidSchema::String) => 0,
+        _ if json.starts_with('"') || Unit::of(branch).is_some() => 2,
+        Schema::Float => 2,
+        Schema::Double => 1,
+        _ => 0,
     }
 }
 
@@ -200,8 +201,7 @@ impl Converter<'_> {
                 let mut ranked = Vec::from_iter(branches());
                 // A default belongs to the first branch that it fits.
                 if !self.is_default {
-                    ranked
-                        .sort_by_key(|(_, branch)| !is_literal(json, defined(branch, self.names)));
+                    ranked.sort_by_key(|(_, branch)| distance(json, defined(branch, self.names)));
                 }
                 ranked
                     .into_iter()

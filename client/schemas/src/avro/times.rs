@@ -55,7 +55,8 @@ impl Unit {
         }
     }
 
-    /// `None` also if the text is finer than the unit, or has a leap second or an offset that would be dropped.
+    /// `None` also if the text is finer than the unit, or has a leap second or an offset that would
+    /// be dropped.
     pub fn number(&self, text: &str) -> Option<i64> {
         if text.contains(":60") {
             return None;

@@ -54,7 +54,7 @@ fn every_float_returns_from_the_forms_in_which_programs_print_it() {
             for text in [
                 json!(narrow).to_string(),
                 format!("{narrow:e}"),
-                format!("{narrow:.8e}"),
+                format!("{narrow:.16e}"),
             ] {
                 assert_eq!(exact_float(&text), Some(narrow), "{text}");
             }
@@ -67,6 +67,7 @@ fn a_number_that_would_lose_digits_is_rejected() {
     for (kind, input, expected) in [
         ("float", "0.1", Some("0.1")),
         ("float", "1234567.89", None),
+        ("float", "1234567.88", None),
         ("float", "16777217", None),
         ("float", "1e-50", None),
         ("double", "-0.0", Some("-0.0")),
@@ -94,6 +95,12 @@ fn avro_takes_the_branch_that_holds_the_value() {
             "9007199254740993",
             Some(r#"{"long":9007199254740993}"#),
         ),
+        (
+            r#"["double", "long"]"#,
+            "1700000000123456800",
+            Some(r#"{"long":1700000000123456800}"#),
+        ),
+        (r#"["float", "double"]"#, "5", Some(r#"{"double":5.0}"#)),
         (
             r#"["bytes", "string"]"#,
             r#""AAPL""#,
@@ -131,7 +138,7 @@ fn avro_takes_the_branch_that_holds_the_value() {
 fn protobuf_keeps_what_its_library_would_change() {
     for (kind, kept) in [
         (".DoubleValue", r#""NaN""#),
-        (".Value", r#"{"a":[null,-0.0,255.81395671368226]}"#),
+        (".Value", r#"{"a":[null,-0.0,255.02834747652201]}"#),
         (".Timestamp", r#"{"seconds":"1767225600000","nanos":0}"#),
         (
             ".Any",
@@ -180,12 +187,12 @@ fn the_schemas_of_other_serializers_are_accepted() {
     let error = avro(
         r#"{"type": "error", "name": "Échec", "namespace": "db-prod.1", "fields": [
             {"name": "größe", "type": {"type": "enum", "name": "E", "symbols": ["É"]}, "default": "É"},
-            {"name": "y", "type": "double", "default": 255.81395671368226}]}"#,
+            {"name": "y", "type": "double", "default": 255.02834747652201}]}"#,
     );
     check(
         &error,
         "{}",
-        Some(r#"{"größe":"É","y":255.81395671368226}"#),
+        Some(r#"{"größe":"É","y":255.02834747652201}"#),
     );
 
     let text =
