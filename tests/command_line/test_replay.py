@@ -131,6 +131,18 @@ def test_wrong_clocks_neither_start_nor_end_a_range(args: Namespace) -> None:
         assert contents(node, "copy", "%s") == expected
 
 
+def test_a_few_large_records_from_the_future_do_not_end_a_range(args: Namespace) -> None:
+    with running(args) as node:
+        store(node, "day", [0])
+        records = [*3 * [(600_000, "x" * 750_000)], (100, "100")]
+        text = "".join(json.dumps({"timestamp": FIRST_MS + at, "value": it}) for at, it in records)
+        commands.output(args.binary, "produce", "day", "--json", address=node.address, stdin=text)
+
+        span = f"--offset=@{FIRST_MS}:{FIRST_MS + 200}"
+        read = commands.run(args.binary, "consume", "day", span, address=node.address)
+        assert read.stdout.split() == ["0", "100"]
+
+
 def test_topics_are_merged_by_time_into_their_own_targets(args: Namespace) -> None:
     with running(args) as node:
         store(node, "quotes", [0, 300])

@@ -40,6 +40,20 @@ def test_a_tail_counts_neither_markers_nor_aborted_records(args: Namespace) -> N
         assert shell.output("highwater consume t -o -2:end").split() == ["open"]
 
 
+def test_an_unfinished_job_is_a_failure(args: Namespace) -> None:
+    with on_a_node(args, SMALL) as (shell, broker):
+        producer = write_transactions(shell, broker.address, "a")
+        consume = "highwater consume t --timeout 2s --isolation-level read_committed"
+        assert shell.output(f"{consume} -o :end").split() == ["a"]
+        assert shell.output(f"{consume} -o 0:100").split() == ["a"]
+
+        assert producer.send("open") == 0
+        assert "incomplete" in shell.run(f"{consume} -o :end", code=1)[1]
+
+        rewind = "highwater group reset-offsets mistyped --all-topics --to-earliest --execute"
+        assert "has no offsets" in shell.run(rewind, code=1)[1]
+
+
 def test_a_tail_does_not_count_compacted_records(args: Namespace) -> None:
     with on_a_node(args, SMALL) as (shell, _):
         shell.run("highwater topic create c -p 3 -c cleanup.policy=compact")

@@ -14,6 +14,8 @@ use crate::position::Position;
 
 /// The run of later records that ends a range, by [`memory_bytes`].
 const LATE_BYTES_MAX: usize = 2 << 20;
+/// The shortest such run, however large its records are.
+const LATE_RECORDS_MIN: usize = 32;
 /// What the allocator needs beside the bytes of a key, a value or a header.
 const OVERHEAD_BYTES: usize = 128;
 
@@ -49,14 +51,15 @@ impl TimeRange {
         })
     }
 
-    /// Whether the partition's next record belongs to the range. One without a time follows its predecessor.
+    /// Whether the partition's next record belongs to the range. One without a time follows its
+    /// predecessor.
     pub fn takes(&mut self, record: &FetchedRecord) -> bool {
         let is_untimed = record.timestamp < 0;
         if self.is_over()
             || record.timestamp >= self.times_ms.end
             || is_untimed && self.is_past_end()
         {
-            self.late_bytes += memory_bytes(record);
+            self.late_bytes += memory_bytes(record).min(LATE_BYTES_MAX / LATE_RECORDS_MIN);
             return false;
         }
 

@@ -255,7 +255,10 @@ impl Reader for Assigned<'_> {
                 self.end_at_stable_offsets().await?;
             }
             self.drop_ended();
-            return Ok(Polled::Nothing);
+            return Ok(match self.reading.is_empty() {
+                true => Polled::End,
+                false => Polled::Nothing,
+            });
         };
         Ok(next?.map_or(Polled::End, |mut fetched| {
             self.cut(&mut fetched);

@@ -185,6 +185,27 @@ async fn read(
     Ok(left?)
 }
 
+/// Fails unless the silence means that there is nothing to read.
+fn check_timeout(reader: &impl Reader, arguments: &ConsumeArguments) -> Result<(), CommandError> {
+    // With a broker that is away, nobody knows whether nothing is there.
+    reader.trouble().map_or(Ok(()), Err)?;
+
+    let is_cut_short = match arguments.range.span().to {
+        // This end was in the log when the command started. Any other may never come.
+        Some(Position::Last(_)) => true,
+        Some(_) => reader.lag() > 0,
+        None => arguments.range.exit_at_end && reader.lag() > 0,
+    };
+    if is_cut_short {
+        return Err(CommandError::Failed(
+            "--timeout has passed before the end of the range, so the output is incomplete; raise it, \
+             or look for a hanging broker or an open transaction"
+                .to_owned(),
+        ));
+    }
+    Ok(())
+}
+
 async fn print_records(
     client: &Client,
     reader: &mut impl Reader,
@@ -216,8 +237,7 @@ async fn print_records(
                 let idle_ns = client.now().monotonic_ns - read_at_ns;
                 let timeout = arguments.range.timeout;
                 if timeout.is_some_and(|timeout| u128::from(idle_ns) >= timeout.as_nanos()) {
-                    // With a broker that is away, nobody knows whether nothing is there.
-                    reader.trouble().map_or(Ok(()), Err)?;
+                    check_timeout(reader, arguments)?;
                     break;
                 }
                 if idle_ns >= EXPLAIN_AFTER_NS {

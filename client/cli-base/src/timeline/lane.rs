@@ -61,6 +61,8 @@ impl Lane {
             let witnesses = self.records.iter().skip(1).take(WITNESSES_MAX);
             let (older, others): (Vec<i64>, Vec<i64>) = witnesses
                 .filter_map(|it| schedule.time_of(it))
+                // A record from well before the predecessor has a wrong clock itself.
+                .filter(|it| Some(it.saturating_add(DOUBTFUL_STEP_NS)) >= self.latest_ns)
                 .partition(|it| *it < threshold);
             // It then goes out right after its predecessor, and the others keep their gaps.
             if older.len() > others.len() {

@@ -127,3 +127,13 @@ fn headers_have_times_in_any_unit() {
         assert_eq!(header_time_ns(text.as_bytes()), None, "{text}");
     }
 }
+
+#[test]
+fn a_record_from_the_past_leaves_the_gap_before_it() {
+    let times = [600_000, 601_000, 602_000, 603_000, 0];
+    let file = String::from_iter(times.map(|time| object(0, time)));
+    let (all, schedule) = replayed(&file, Timing::default(), 1.0).unwrap();
+
+    assert_eq!(all[3].due_ns - all[0].due_ns, 3_000_000_000);
+    assert_eq!(schedule.out_of_order, 1);
+}

@@ -113,6 +113,11 @@ pub(crate) async fn run(arguments: ResetArguments) -> Result<(), CommandError> {
         committed(&client, group).await?
     };
     let partitions = match &listed {
+        None if arguments.all_topics && before.is_empty() => {
+            return Err(CommandError::Failed(format!(
+                "group {group:?} has no offsets; check `highwater group list`, or name a topic with --topic"
+            )));
+        }
         None if arguments.all_topics => before.keys().cloned().collect(),
         Some(listed) => partitions_of(&client, &parts_of(listed)).await?,
         None => partitions_of(&client, &arguments.topics).await?,
