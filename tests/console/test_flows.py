@@ -187,6 +187,9 @@ def mirrors(it: Console, cluster: Cluster) -> None:
         it.audit("mirrors")
         it.page.get_by_role("link", name="copy").click()
         it.page.get_by_role("cell", name="copying").wait_for()
+        # On a busy machine the console collects its list of topics in the background.
+        it.open("topics")
+        it.page.get_by_role("link", name="far", exact=True).wait_for()
         it.open("topics/records", topic="far")
         it.page.get_by_text("This topic is a copy in the mirror").wait_for()
         assert not it.page.get_by_role("button", name="Produce a record").count()
