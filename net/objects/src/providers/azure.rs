@@ -6,7 +6,8 @@ use ureq::http::Uri;
 use super::{Built, Setup, built, no_retries};
 use crate::credentials::{KeyFormat, Source};
 
-const SOURCES: &str = "tier_credentials must be file:PATH, environment, web-identity, client-secret or instance for az://";
+const SOURCES: &str = "tier_credentials must be file:PATH, environment, web-identity, \
+                       client-secret or instance for az://";
 const KEYS: KeyFormat<AzureCredential, 2> = KeyFormat {
     names: ["AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN"],
     build: credential,
