@@ -36,7 +36,7 @@ KEYS = ["responder_p50_ratio", "synced_p50_ratio", "synced_p99_ratio", "synced_r
 TOPIC = "ticks"
 P99_LIMIT_US = 5000
 # Records per second. The search ends after two in a row that miss the limit.
-RATES = [2000 * 2**step for step in range(9)]
+RATES = [500 * 2**step for step in range(11)]
 
 
 class Responder(Server):
