@@ -352,7 +352,13 @@ impl NodeFacts {
         if !clean.is_some_and(is_believed) || !found.holes.is_empty() {
             return;
         }
-        let segments = image.segments.iter();
+
+        // Segments below the log start may still wait for their removal, and are not verified.
+        let first_verified = found.ends.first().map_or(i64::MIN, |it| it.0.0);
+        let segments = image
+            .segments
+            .iter()
+            .skip_while(|it| it.base_offset < first_verified);
         let says = segments.map(|it| (it.base_offset, it.next_offset, it.end_position));
         let says: Vec<_> = says.collect();
         let finds: Vec<_> = found.ends.iter().map(|it| (it.0.0, it.1.0, it.2)).collect();

@@ -231,3 +231,20 @@ fn a_checkpoint_of_other_segments_is_damage() {
     assert_eq!(found.kinds(), ["checkpoint-mismatch"]);
     assert_eq!(found.findings[0].file, "checkpoint/core-0");
 }
+
+#[test]
+fn a_deleted_segment_that_outlasts_the_stop_does_not_contradict_the_checkpoint() {
+    // Recovery leaves a segment without an index unfinalized, and such a one is not removed yet.
+    let mut world = written();
+    let image = world.restart(test_config(), Keep::All);
+    for index in files(&world, ".index") {
+        world.disk.remove(&index).unwrap();
+    }
+    let (log, _) = world.recover(&image, spec(0, small_segments())).unwrap();
+    world.store.delete_records(log, Offset(END)).unwrap();
+    world.shutdown();
+
+    let kinds = verify(&world.disk).0.kinds();
+    assert!(kinds.contains(&"segment-below-start"), "{kinds:?}");
+    assert!(!kinds.contains(&"checkpoint-mismatch"), "{kinds:?}");
+}
