@@ -22,8 +22,6 @@ ELECTION_NOT_NEEDED = 84
 SETTINGS = ["authorization_mode=audit", "super_users=User:ANONYMOUS"]
 # The other nodes apply a change, and leaders hand over, after the response.
 APPLY_SECONDS, HANDOVER_SECONDS = 0.1, 1
-# As in test_request_turns.py.
-KNOWN_LONG_MS = {"ElectLeaders": 5}
 
 
 def users(team):
@@ -133,4 +131,4 @@ def test_administering_a_team_makes_no_long_turn(cluster, api):
         call(connection, api, TEAMS + attempt)
         time.sleep(HANDOVER_SECONDS if api == "ElectLeaders" else APPLY_SECONDS)
 
-    check(meter.longest_ms(broker, action), KNOWN_LONG_MS.get(api, 0))
+    check(meter.longest_ms(broker, action))

@@ -53,8 +53,5 @@ def turn_meter(binary: Path) -> Iterator[TurnMeter]:
         yield TurnMeter({"LD_PRELOAD": str(library), "LONGEST_TURN": path}, longest_ns)
 
 
-def check(longest_ms: float, known_ms: float = 0) -> None:
-    """A miss of up to `known_ms` is an expected failure."""
-    if TURN_MS_MAX < longest_ms <= known_ms:
-        pytest.xfail(f"a turn of {longest_ms:.1f} ms")
+def check(longest_ms: float) -> None:
     assert 0 < longest_ms <= TURN_MS_MAX, f"a turn of {longest_ms:.1f} ms"

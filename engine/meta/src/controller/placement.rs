@@ -18,6 +18,8 @@ use crate::record::{MetadataRecord, PlacedPartition};
 
 /// Brokers of a refused assignment that its message names.
 const BROKERS_QUOTED_MAX: usize = 8;
+/// A core encodes or decodes a record in one turn, so a wide topic takes several records.
+const PARTITIONS_PER_RECORD: usize = 1024;
 
 /// Partitions that want a place.
 pub(super) struct Wanted<'a> {
@@ -276,20 +278,21 @@ impl Controller {
         if let Some(loads) = loads {
             loads.spread(&mut placed);
         }
-        let placed = placed.into_iter().map(|placed| PlacedPartition {
-            nodes: placed.replicas.iter().map(|node| node.0).collect(),
-            core_slot: placed.core_slot,
-        });
-        let partitions: Vec<PlacedPartition> = placed.collect();
-        let factor = partitions
-            .first()
-            .map_or(factor, |placed| placed.nodes.len());
-        records.push(MetadataRecord::Replicas {
-            topic_id: wanted.topic_id.0,
-            first: wanted.partitions.start,
-            min_insync: config.min_insync() as u32,
-            partitions,
-        });
+        let factor = placed.first().map_or(factor, |it| it.replicas.len());
+
+        let firsts = wanted.partitions.clone().step_by(PARTITIONS_PER_RECORD);
+        for (first, chunk) in firsts.zip(placed.chunks(PARTITIONS_PER_RECORD)) {
+            let partitions = chunk.iter().map(|placed| PlacedPartition {
+                nodes: placed.replicas.iter().map(|node| node.0).collect(),
+                core_slot: placed.core_slot,
+            });
+            records.push(MetadataRecord::Replicas {
+                topic_id: wanted.topic_id.0,
+                first,
+                min_insync: config.min_insync() as u32,
+                partitions: partitions.collect(),
+            });
+        }
         if image.cluster.version() >= BALANCER {
             let by_hand = wanted.partitions.clone().take(wanted.assignments.len());
             let by_hand = by_hand.map(|it| (wanted.topic_id, PartitionIndex(it as i32)));

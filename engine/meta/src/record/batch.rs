@@ -8,6 +8,9 @@ use rkyv::util::AlignedVec;
 
 use super::{MetadataRecord, MetadataRecordError, VALUE_VERSION};
 
+/// A step ends after so many bytes. Their new pages cost more time than their encoding.
+const STEP_BYTES: usize = 32 << 10;
+
 /// A batch that is being encoded.
 #[derive(Debug, Default)]
 pub struct BatchEncoder {
@@ -23,6 +26,21 @@ impl BatchEncoder {
         // The archive is aligned from its own first byte, so the version is added afterwards.
         self.value.insert(0, VALUE_VERSION);
         self.builder.append(timestamp, None, Some(&self.value), &[]);
+    }
+
+    /// Takes as many of the records as fit one step.
+    pub fn step(
+        &mut self,
+        records: &mut impl Iterator<Item = MetadataRecord>,
+        timestamp: Timestamp,
+    ) {
+        let mut bytes = 0;
+        while bytes < STEP_BYTES
+            && let Some(record) = records.next()
+        {
+            self.push(&record, timestamp);
+            bytes += self.value.len();
+        }
     }
 
     /// Returns the batch, ready for the log.
@@ -50,7 +68,7 @@ pub struct BatchDecoder {
 }
 
 impl BatchDecoder {
-    /// Decodes at most `count` more records of the same batch, and returns all after the last one.
+    /// Decodes `count` more records of the same batch, or fewer large ones. Returns all after the last one.
     ///
     /// # Errors
     /// Bytes that are not what [`encode_batch`] writes.
@@ -60,18 +78,22 @@ impl BatchDecoder {
         batch: &[u8],
         count: usize,
     ) -> Result<Option<Vec<MetadataRecord>>, MetadataRecordError> {
-        let left = header.record_count.max(0) as usize - self.records.len();
+        let total = header.record_count.max(0) as usize;
+        let left = total - self.records.len();
         self.decode(header, batch, left.min(count))
             .map_err(|reason| MetadataRecordError {
                 offset: header.base_offset,
                 reason,
             })?;
-        Ok((left <= count).then(|| std::mem::take(&mut self.records)))
+        Ok((self.records.len() == total).then(|| std::mem::take(&mut self.records)))
     }
 
     fn decode(&mut self, header: &BatchHeader, batch: &[u8], count: usize) -> Result<(), String> {
         let body = batch.get(HEADER_BYTES..).ok_or("no records")?;
-        for record in RecordIterator::new(header, &body[self.consumed..]).take(count) {
+        let began = self.consumed;
+        let mut records = RecordIterator::new(header, &body[began..]);
+        for _ in 0..count {
+            let record = records.next().ok_or("too few records")?;
             let value = record.map_err(|error| error.to_string())?.value;
             let (version, archive) = value.and_then(<[u8]>::split_first).ok_or("empty value")?;
             if *version != VALUE_VERSION {
@@ -89,6 +111,9 @@ impl BatchDecoder {
                 .varlong("record.length")
                 .expect("the record was just read");
             self.consumed = body.len() - reader.left() + length as usize;
+            if self.consumed - began >= STEP_BYTES {
+                break;
+            }
         }
         Ok(())
     }
@@ -102,13 +127,38 @@ pub fn decode_batch(
     header: &BatchHeader,
     batch: &[u8],
 ) -> Result<Vec<MetadataRecord>, MetadataRecordError> {
-    let records = BatchDecoder::default().step(header, batch, usize::MAX)?;
-    Ok(records.expect("no batch has more records"))
+    let mut decoder = BatchDecoder::default();
+    loop {
+        if let Some(records) = decoder.step(header, batch, usize::MAX)? {
+            return Ok(records);
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn large_records_take_a_step_each() {
+        let large = MetadataRecord::GroupConfig {
+            group: "g".repeat(STEP_BYTES),
+            config: Vec::new(),
+        };
+        let records = vec![large; 2];
+        let (mut encoder, mut left) = (BatchEncoder::default(), records.iter().cloned());
+        encoder.step(&mut left, 1);
+        assert_eq!(left.len(), 1);
+        encoder.step(&mut left, 1);
+
+        let batch = encoder.finish();
+        let header = BatchHeader::parse(&batch).unwrap();
+        assert_eq!(
+            BatchDecoder::default().step(&header, &batch, 2).unwrap(),
+            None
+        );
+        assert_eq!(decode_batch(&header, &batch).unwrap(), records);
+    }
 
     #[test]
     fn steps_of_any_size_decode_the_same_records() {

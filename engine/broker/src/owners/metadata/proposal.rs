@@ -1,10 +1,10 @@
-//! A change that places many partitions is decided, encoded and appended in three turns.
+//! A change that places many partitions is decided, encoded and appended in separate turns.
 //!
 //! The controller appends nothing else meanwhile, so the decision still fits the image.
 
 use highwater_base::Offset;
 use highwater_meta::MetadataRecord;
-use highwater_meta::record::encode_batch;
+use highwater_meta::record::BatchEncoder;
 
 use super::backlog::{may_lag, slice_partitions};
 use crate::base::message::Message;
@@ -16,15 +16,10 @@ use crate::parts::context::Context;
 pub(super) struct Proposal {
     /// The end of the metadata log when it was decided.
     pub at: Offset,
-    stage: Stage,
+    unencoded: std::vec::IntoIter<MetadataRecord>,
+    encoder: BatchEncoder,
     /// Its [`Message::ProposalSlice`] has arrived.
     pub is_due: bool,
-}
-
-#[derive(Debug)]
-enum Stage {
-    Decided(Vec<MetadataRecord>),
-    Encoded(Vec<u8>),
 }
 
 /// Whether these records should take several turns.
@@ -43,7 +38,8 @@ impl Proposal {
         cx.out.continue_later(cx.core.id, Message::ProposalSlice);
         Proposal {
             at,
-            stage: Stage::Decided(records),
+            unencoded: records.into_iter(),
+            encoder: BatchEncoder::default(),
             is_due: false,
         }
     }
@@ -52,13 +48,11 @@ impl Proposal {
     pub fn advance(&mut self, cx: &mut Context<'_>) -> Option<Vec<u8>> {
         // A node that is stopping does not wait for slices.
         while std::mem::take(&mut self.is_due) || !may_lag(cx.core) {
-            match &mut self.stage {
-                Stage::Decided(records) => {
-                    self.stage = Stage::Encoded(encode_batch(records, cx.now.wall_ms));
-                    cx.out.continue_later(cx.core.id, Message::ProposalSlice);
-                }
-                Stage::Encoded(batch) => return Some(std::mem::take(batch)),
+            if self.unencoded.as_slice().is_empty() {
+                return Some(std::mem::take(&mut self.encoder).finish());
             }
+            self.encoder.step(&mut self.unencoded, cx.now.wall_ms);
+            cx.out.continue_later(cx.core.id, Message::ProposalSlice);
         }
         None
     }

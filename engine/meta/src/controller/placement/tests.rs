@@ -325,3 +325,20 @@ fn only_partitions_created_after_the_upgrade_get_range_slots() {
     image.apply(&MetadataRecord::TopicDeleted { topic_id });
     assert_eq!(image.cluster.slot_kinds(), SlotKinds::Range);
 }
+
+#[test]
+fn a_wide_topic_is_placed_without_a_gap_between_its_records() {
+    let (mut controller, mut image) = cluster_of(3);
+    controller.config.partitions_max = 10_000;
+    let mut change = create("a", 3, &[]);
+    if let Change::CreateTopics { topics, .. } = &mut change {
+        topics[0].partitions = 2500;
+    }
+    run(&mut controller, &mut image, change);
+    for partition in 3..2500 {
+        assert_eq!(
+            voters(&image, "a", partition)[0],
+            voters(&image, "a", partition - 3)[0]
+        );
+    }
+}
