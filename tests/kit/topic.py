@@ -4,6 +4,7 @@ Every wait asks all nodes that run, because a client may ask any of them.
 """
 
 import contextlib
+import contextlib
 from collections.abc import Mapping, Sequence
 
 from kit import commands, kafka, messages, records
@@ -85,7 +86,9 @@ class Topic:
         """Of all topics; asks again where a replica was not ready for it."""
 
         def elect():
-            self.command("partition", "elect-leaders")
+            # The command also fails for another topic whose preferred node is down.
+            with contextlib.suppress(AssertionError):
+                self.command("partition", "elect-leaders")
             self.wait_until(
                 lambda one: one.leader == one.replicas[0], "preferred replicas lead", ELECTION_S
             )

@@ -1,5 +1,6 @@
 //! `highwater partition`: where partitions are, and moving them to other brokers while they are used.
 
+mod election;
 pub(crate) mod layout;
 pub(crate) mod moves_file;
 pub(crate) mod moving;
@@ -10,7 +11,7 @@ mod throttle;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use highwater_client::calls::{ElectPreferredLeaders, ListReassignments, Reassignment, Target};
+use highwater_client::calls::{ListReassignments, Reassignment, Target};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
@@ -58,7 +59,8 @@ pub enum PartitionCommand {
     /// List the reassignments in progress.
     #[command(after_help = "Example:\n  highwater partition moves --json")]
     Moves(Watched),
-    /// Run a preferred leader election for every partition, for example after restarting nodes.
+    /// Run a preferred leader election for every partition, for example after restarting nodes. It fails if
+    /// a preferred replica does not take over.
     #[command(after_help = "Example:\n  highwater partition elect-leaders")]
     ElectLeaders {
         #[command(flatten)]
@@ -158,7 +160,7 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
         } => unpin(common, topic, partition).await,
         PartitionCommand::Recover(arguments) => recover::run(arguments).await,
         PartitionCommand::Moves(watched) => watched.show(list).await,
-        PartitionCommand::ElectLeaders { common } => elect_leaders(common).await,
+        PartitionCommand::ElectLeaders { common } => election::run(common).await,
         PartitionCommand::Balance {
             common,
             topics,
@@ -292,22 +294,6 @@ async fn cancel(
         format!("Cancelled the reassignment of {name}\n")
     };
     Ok(print_either(common.json, &document, &text)?)
-}
-
-async fn elect_leaders(common: Common) -> Result<(), CommandError> {
-    let client = common.connect.connect().await?;
-    let elected = client
-        .call(Target::Controller, &ElectPreferredLeaders)
-        .await?;
-    let text = match elected {
-        0 => "All partitions are led by their preferred replicas.\n".to_owned(),
-        _ => format!("Partitions whose preferred replica was elected leader: {elected}\n"),
-    };
-    Ok(print_either(
-        common.json,
-        &json!({ "elected": elected }),
-        &text,
-    )?)
 }
 
 async fn list(client: &Client) -> Result<Report, CommandError> {

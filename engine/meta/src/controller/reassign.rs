@@ -12,6 +12,11 @@ use crate::image::{Image, Topic};
 use crate::record::MetadataRecord;
 
 impl Controller {
+    /// These nodes cannot win a preferred election.
+    pub fn know_down_nodes(&mut self, nodes: Vec<i32>) {
+        self.down_nodes = nodes;
+    }
+
     pub(super) fn reassign(
         &self,
         wanted: &Reassignment,
@@ -94,6 +99,7 @@ fn take_over(
 /// The preferred replica of a partition is to lead it (KIP-460).
 pub(super) fn elect_preferred(
     (topic, partition): &(String, i32),
+    down_nodes: &[i32],
     image: &Image,
     records: &mut Vec<MetadataRecord>,
 ) -> Result<Changed, ChangeError> {
@@ -107,6 +113,13 @@ pub(super) fn elect_preferred(
         let message = format!("{}-{number} is led by its preferred replica", topic.name);
         return refuse(ErrorCode::ElectionNotNeeded, message);
     };
+    if let Some(NodeId(node)) = preferred.filter(|it| down_nodes.contains(&it.0)) {
+        let message = format!(
+            "the preferred replica of {}-{number} is down; start node {node}",
+            topic.name
+        );
+        return refuse(ErrorCode::PreferredLeaderNotAvailable, message);
+    }
     if assignment.quorum.voters().first().copied() != preferred {
         let message = format!(
             "the preferred replica of {}-{number} has not caught up",

@@ -85,6 +85,11 @@ pub(super) fn check_version(core: &mut Core, version: u16) -> Result<(), ChangeE
     Ok(())
 }
 
+pub(super) fn down_nodes(core: &Core) -> Vec<i32> {
+    let nodes = core.image.cluster.nodes().map(|it| it.incarnation.node.0);
+    nodes.filter(|node| !core.is_up(*node)).collect()
+}
+
 /// The nodes that get no new partitions, because they are down, unhealthy or out of service.
 pub(super) fn unhealthy_nodes(cx: &Context<'_>) -> Vec<i32> {
     let controller = cx.core.control().and_then(|it| it.controller());

@@ -73,6 +73,7 @@ fn all_in_need(core: &Core, is_unclean: bool) -> Vec<Place> {
 
 fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
     let decoded = to.held.decode(ElectLeadersRequest::parse);
+    let denial = to.core.access(&to.held.request).to_cluster().err();
     let results = match decoded.topic_partitions {
         Some(_) => {
             let outcomes = outcome.iter().map(|result| match result {
@@ -81,19 +82,35 @@ fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
             });
             named_by(&decoded).into_iter().zip(outcomes).collect()
         }
-        // As Kafka does: only those that were elected are named where the request names none.
-        None => {
-            let elected = outcome.iter().filter_map(|result| match result {
-                Ok(Changed::HandedOver { topic, partition }) => {
-                    Some(((topic.clone(), *partition), Ok(())))
-                }
-                _ => None,
-            });
-            elected.collect()
-        }
+        None if denial.is_some() => Vec::new(),
+        None => results_of_all(to.core, outcome, decoded.election_type == UNCLEAN),
     };
-    let denial = to.core.access(&to.held.request).to_cluster().err();
     encode_results(results, denial, to.version, to.bytes)
+}
+
+/// The results of a request that names no partitions. As in Kafka, those that needed no election are omitted.
+fn results_of_all(core: &Core, outcome: &ChangeOutcome, is_unclean: bool) -> Vec<(Place, Outcome)> {
+    let (mut results, mut failure) = (BTreeMap::new(), None);
+    for result in outcome {
+        match result {
+            Ok(Changed::HandedOver { topic, partition }) => {
+                results.insert((topic.clone(), *partition), Ok(()));
+            }
+            Err(error) if error.code != ErrorCode::ElectionNotNeeded => failure = Some(error.code),
+            _ => {}
+        }
+    }
+
+    // The controller's errors do not carry their partitions, which are those that are still in need.
+    if let Some(code) = failure {
+        let message = "no leader was elected; check that the replica is up and in sync";
+        for place in all_in_need(core, is_unclean) {
+            results
+                .entry(place)
+                .or_insert_with(|| Err((code, message.to_owned())));
+        }
+    }
+    results.into_iter().collect()
 }
 
 fn encode_results(
