@@ -80,6 +80,14 @@ impl Failure {
         }
     }
 
+    /// Azure accepts a batch of one deletion, and has that deletion's own response in the body.
+    pub fn within_batch(body: &[u8]) -> Option<Failure> {
+        let text = String::from_utf8_lossy(body);
+        let (_, response) = text.split_once("HTTP/1.1 ")?;
+        let status = response.get(..3)?.parse().ok()?;
+        (status >= 300).then(|| Failure::of_response(status, body))
+    }
+
     /// Whether a healthy store gives this response too.
     pub fn is_expected(&self) -> bool {
         matches!(self.kind, Kind::Missing | Kind::Exists | Kind::BeyondEnd)

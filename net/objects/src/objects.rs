@@ -1,9 +1,10 @@
 //! The [`Bucket`] port on a store: admits requests, repeats those that fail, and translates their errors.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use highwater_base::SharedSlice;
@@ -13,6 +14,7 @@ use highwater_tiering::format::is_object_key;
 use highwater_tiering::host::Requests;
 use highwater_tiering::{Bucket, TierError};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use crate::failure::{Failure, Kind};
 use crate::locked;
@@ -24,6 +26,7 @@ use crate::uploads::{BULK_BYTES, Window};
 /// So many last bytes identify an object, because each format ends with the checksums of the rest.
 const COMPARED_BYTES: usize = 64 << 10;
 const LARGE_BYTES: usize = 512 << 10;
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A bucket. It writes nothing until the store has passed the probe.
 #[derive(Clone, Debug)]
@@ -39,6 +42,7 @@ struct Shared {
     large_uploads: Window,
     /// Each read takes a thread and a descriptor, and a restore asks for a thousand at once.
     reads: Semaphore,
+    warned_at: Mutex<Option<Instant>>,
 }
 
 impl Objects {
@@ -50,6 +54,7 @@ impl Objects {
             small_uploads: Window::default(),
             large_uploads: Window::default(),
             reads: Semaphore::new(REQUESTS_MAX),
+            warned_at: Mutex::default(),
         }))
     }
 
@@ -115,11 +120,7 @@ impl Shared {
             Operation::Get(range) => reply.bytes = self.get(key, range.clone()).await?,
             Operation::Create(parts) => self.create(key, parts).await?,
             Operation::List(names) => reply.names = self.list(key, names).await?,
-            Operation::Delete => {
-                self.retries
-                    .run(async |_| self.store.delete(key).await)
-                    .await?
-            }
+            Operation::Delete => self.delete(key).await?,
             Operation::Tidy => self.store.tidy(key).await,
         }
         Ok(reply)
@@ -130,6 +131,24 @@ impl Shared {
         self.retries
             .run(async |_| self.store.get(key, range.clone()).await)
             .await
+    }
+
+    /// Some callers go on after a failed deletion, so the warning is here.
+    async fn delete(&self, key: &str) -> Result<(), Failure> {
+        let result = self
+            .retries
+            .run(async |_| self.store.delete(key).await)
+            .await;
+        if let Err(error) = &result
+            && error.kind == Kind::Other
+        {
+            let mut warned_at = locked(&self.warned_at);
+            if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+                *warned_at = Some(Instant::now());
+                tracing::warn!(key, %error, "cannot delete from the bucket, so old objects pile up");
+            }
+        }
+        result
     }
 
     async fn list(&self, key: &str, wanted: &Names) -> Result<Vec<String>, Failure> {

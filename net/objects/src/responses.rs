@@ -61,10 +61,16 @@ pub(crate) fn is_same_server(first: &Uri, second: &Uri) -> bool {
     server(first) == server(second)
 }
 
+fn has_parameter(uri: &Uri, pair: &str) -> bool {
+    uri.query()
+        .unwrap_or_default()
+        .split('&')
+        .any(|it| it == pair)
+}
+
 impl Client {
     fn count(&self, method: &Method, uri: &Uri) {
-        let mut query = uri.query().unwrap_or_default().split('&');
-        let is_listing = query.any(|pair| matches!(pair, "list-type=2" | "comp=list"));
+        let is_listing = has_parameter(uri, "list-type=2") || has_parameter(uri, "comp=list");
 
         let mut requests = locked(&self.requests);
         match *method {
@@ -87,7 +93,13 @@ impl Client {
         self.count(request.method(), request.uri());
         let uri = request.uri().clone();
         let mut failure = match self.transport.exchange(request) {
-            Ok(response) if response.status().is_success() => return Ok(response.map(Into::into)),
+            Ok(response) if response.status().is_success() => {
+                let batch = has_parameter(&uri, "comp=batch").then_some(&response.body()[..]);
+                match batch.and_then(Failure::within_batch) {
+                    Some(failure) => failure,
+                    None => return Ok(response.map(Into::into)),
+                }
+            }
             Ok(response) => Failure::of_response(response.status().as_u16(), response.body()),
             Err(failure) => failure,
         };

@@ -124,3 +124,18 @@ async fn a_listing_follows_empty_pages_and_rejects_an_empty_body() {
         assert!(store.request(Operation::List(names)).await.is_err());
     }
 }
+
+#[tokio::test]
+async fn a_failure_within_an_azure_batch_is_judged_and_counted() {
+    let busy = (202, "HTTP/1.1 503 Busy\r\n\r\n<Code>ServerBusy</Code>");
+    let gone = (202, "HTTP/1.1 404 No\r\n\r\n<Code>BlobNotFound</Code>");
+    let denied = (202, "HTTP/1.1 403 No\r\n\r\n<Code>Denied</Code>");
+    let store = Scripted::new(&location("az", "environment"), &[busy, gone, denied]);
+
+    store.request(Operation::Delete).await.unwrap();
+    let error = store.request(Operation::Delete).await.unwrap_err();
+    assert!(error.to_string().contains("403 Denied"), "{error}");
+
+    let requests = store.bucket.requests();
+    assert_eq!((requests.delete, requests.failed), (3, 2));
+}
