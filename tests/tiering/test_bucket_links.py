@@ -17,7 +17,7 @@ from kit.checks import running
 from kit.mock_store import LOST, SLOW_DOWN, RoundTrips, mock_store
 from kit.procedures import command
 from kit.quiet_history import History, heads
-from kit.records import record_batch
+from kit.records import now_ms, record_batch
 from kit.waiting import until
 from security.setup import SETTINGS
 from suite import needs
@@ -27,6 +27,7 @@ pytestmark = [pytest.mark.middle, pytest.mark.needs(*needs.MOCK_STORE)]
 
 KAFKA_STORAGE_ERROR = 56
 ARCHIVED = (403, b"InvalidObjectState")
+DENIED = (403, b"AccessDenied")
 
 
 @contextlib.contextmanager
@@ -101,6 +102,39 @@ def test_an_archived_object_fails_only_its_own_offsets(args, path):
         (partition,) = json.loads(report.stdout)
         assert [it.partition(" object")[0] for it in partition["problems"]] == [
             f"offsets {offset} to {offset}: the store has archived" for offset in (40, 70)]
+
+
+def test_a_moment_within_an_archived_object_serves_the_records_before_it(args, path):
+    def upload(*timestamps):
+        for timestamp in timestamps:
+            _, offset = kafka.produce(link, "jobs", record_batch([b"x"], timestamp=timestamp))
+        wait_for(broker, "uploaded_end", offset + 1)
+        return {key for key in store.objects.copy() if "/objects/" in key}
+
+    with mock_store(path) as store, serving(args, path, store) as broker, broker.connect() as link:
+        enable(broker)
+        past, future = now_ms() - 60_000, now_ms() + 600_000
+        readable = upload(past)
+        archived = upload(past, future) - readable
+
+        store.intercept = lambda it: ARCHIVED if it.key in archived else None
+        said = command(broker, "tier", "attach", "jobs", "--until=0s", "--prefix=old-", code=1)
+        assert "has archived" in tier(broker, "old-jobs")["problem"], said
+        assert read(broker, "old-jobs", "--max-records=1") == ["x"]
+
+        store.intercept = lambda _: None
+        until(lambda: not tier(broker, "old-jobs")["problem"], "the object is back")
+        until(lambda: read(broker, "old-jobs") == ["x", "x"], "the moment is whole")
+
+
+def test_denied_deletions_are_reported(args, path):
+    with mock_store(path) as store, serving(args, path, store) as broker:
+        store.intercept = lambda it: DENIED if it.kind == "delete" else None
+        enable(broker)
+        for end in range(1, 5):
+            command(broker, "produce", "jobs", "-mx")
+            wait_for(broker, "uploaded_end", end)
+        broker.line(lambda it: "cannot delete from the bucket" in it, 10, "warn")
 
 
 def test_a_backup_takes_no_records_while_its_last_object_is_archived(args, path):

@@ -7,11 +7,12 @@ use futures_util::future::LocalBoxFuture;
 use highwater_base::CoreId;
 use highwater_store::LogId;
 
+use super::leader::attached::View;
 use crate::bucket::{Bucket, Operation, Reply, TierError};
 use crate::chain::Version;
 use crate::checkpoint::Checkpoint;
 use crate::format::{Extent, Name};
-use crate::head::{Head, LastBatch, Span};
+use crate::head::{Head, LastBatch};
 use crate::host::cache::Source;
 use crate::host::leader::Found;
 use crate::object::Node;
@@ -101,7 +102,7 @@ pub enum Done {
     /// The head of an attached log, and the records of it that count.
     Viewed {
         session: Session,
-        result: Result<(Version<Head>, Span), TierError>,
+        result: Result<View, TierError>,
     },
     Loaded(Source, Extent, Result<Node, TierError>),
     /// Of a job of the checkpointer, with its ticket and the checkpoint that it has read.

@@ -8,7 +8,7 @@
 //!
 //! The local log never starts beyond `safe_end`, unless its records are deleted in both tiers.
 
-mod attached;
+pub(super) mod attached;
 mod cleaning;
 mod comparing;
 mod failing;
@@ -95,6 +95,8 @@ pub(super) struct Leader {
     pub conflicting: u64,
     /// What it serves instead of the head's span, and as of which moment.
     pub view: Option<(Span, i64)>,
+    /// An archived object hides the end of the view.
+    is_view_partial: bool,
     /// The result of the last comparison.
     pub coverage: Coverage,
     /// The offset and the reason of a cut by which another cluster has dropped records of this log.
@@ -145,6 +147,7 @@ impl Leader {
             claim_due_ns: None,
             conflicting: 0,
             view: None,
+            is_view_partial: false,
             coverage: Coverage::Unknown,
             foreign_cut: None,
             inherited_end: None,
@@ -434,7 +437,7 @@ impl Leader {
         }
         self.is_writing = true;
         if let Role::Attached { bucket, until_ms } = self.settings.role {
-            return Some(self.look(bucket, until_ms));
+            return Some(self.look(bucket, until_ms, cx.store.log_end(self.session.log).0));
         }
         let owner = self.settings.owner?;
         let Some(known) = self.head.clone().filter(|_| self.stage != Stage::Closed) else {

@@ -14,15 +14,25 @@ use crate::host::jobs::{Done, Job, Output, job};
 use crate::object::Node;
 use crate::owner;
 
+/// What an attached log serves.
+#[derive(Debug)]
+pub struct View {
+    head: Version<Head>,
+    span: Span,
+    /// The span ends early, because the end of the moment is in this archived object.
+    archived: Option<TierError>,
+}
+
 /// The offset after the last batch that begins by a moment, if there is one.
 ///
 /// An extent has only its largest timestamp, which one wrong clock can raise. So the search goes on until
-/// an extent has no such batch.
+/// an extent has no such batch, or is `archived`.
 async fn end_by(
     bucket: &dyn Bucket,
     prefix: Prefix,
     extents: &[Extent],
     until_ms: Timestamp,
+    archived: &mut Option<TierError>,
 ) -> Result<Option<i64>, TierError> {
     let last_whole = extents
         .iter()
@@ -32,7 +42,7 @@ async fn end_by(
     for extent in &extents[last_whole.map_or(0, |at| at + 1)..] {
         let within = match Node::load(bucket, prefix, *extent).await {
             Ok(Node::List(children)) => {
-                Box::pin(end_by(bucket, prefix, &children, until_ms)).await?
+                Box::pin(end_by(bucket, prefix, &children, until_ms, archived)).await?
             }
             Ok(Node::Chunk(chunk)) => batches_in(chunk.batches.bytes())
                 .filter(|(header, _)| {
@@ -42,11 +52,16 @@ async fn end_by(
                 .map(|(header, _)| header.next_offset().0),
             // The lost records may belong to the moment, so consumers get their error.
             Err(error) if error.is_loss() => Some(extent.to),
+            // It may come back, and later records must not be served then.
+            Err(error @ TierError::Archived(_)) => {
+                *archived = Some(error);
+                None
+            }
             Err(error) => return Err(error),
         };
-        match within {
-            Some(offset) => end = Some(offset.clamp(extent.from, extent.to)),
-            None => break,
+        end = within.map(|it| it.clamp(extent.from, extent.to)).or(end);
+        if within.is_none() || archived.is_some() {
+            break;
         }
     }
     Ok(end)
@@ -54,7 +69,7 @@ async fn end_by(
 
 impl Leader {
     /// The job that reads the head, and finds the records that count.
-    pub(super) fn look(&self, id: BucketId, until_ms: Option<Timestamp>) -> Job {
+    pub(super) fn look(&self, id: BucketId, until_ms: Option<Timestamp>, log_end: i64) -> Job {
         let (session, prefix) = (self.session, self.settings.prefix);
         let moment_ms = until_ms.unwrap_or(Timestamp::MAX);
         let known = self.known_sequence();
@@ -63,7 +78,7 @@ impl Leader {
         let final_end = self
             .span()
             .map(|span| span.end)
-            .filter(|end| Some(*end) < uploaded_end);
+            .filter(|end| Some(*end) < uploaded_end && !self.is_view_partial);
 
         let read = async move |bucket: &dyn Bucket| {
             let bucket = bucket.select(id)?;
@@ -74,22 +89,30 @@ impl Leader {
             }
 
             let span = head.body.as_of(moment_ms);
-            let end = match (until_ms, final_end) {
+            let mut archived = None;
+            let mut end = match (until_ms, final_end) {
                 (None, _) => span.end,
                 (Some(_), Some(end)) => end,
-                (Some(ms), None) => end_by(bucket, prefix, &span.extents, ms)
+                (Some(ms), None) => end_by(bucket, prefix, &span.extents, ms, &mut archived)
                     .await?
                     .unwrap_or(0)
                     .max(span.start),
             };
-            Ok((
+            if archived.is_some() {
+                // An earlier leader may have found the end while the object was readable.
+                end = end.max(log_end.min(span.end));
+            }
+
+            let span = Span {
+                start: span.start.min(end),
+                end,
+                extents: span.clipped(0..end).collect(),
+            };
+            Ok(View {
                 head,
-                Span {
-                    start: span.start.min(end),
-                    end,
-                    extents: span.clipped(0..end).collect(),
-                },
-            ))
+                span,
+                archived,
+            })
         };
         job(async move |bucket| Done::Viewed {
             session,
@@ -97,16 +120,16 @@ impl Leader {
         })
     }
 
-    pub fn viewed(
-        &mut self,
-        cx: &mut Context<'_>,
-        result: Result<(Version<Head>, Span), TierError>,
-    ) {
+    pub fn viewed(&mut self, cx: &mut Context<'_>, result: Result<View, TierError>) {
         self.is_writing = false;
         let Role::Attached { until_ms, .. } = self.settings.role else {
             return;
         };
-        let (head, span) = match result {
+        let View {
+            head,
+            span,
+            archived,
+        } = match result {
             Ok(found) => found,
             Err(error) => return self.fail(cx, &error),
         };
@@ -127,7 +150,14 @@ impl Leader {
             None
         };
         self.succeed(cx);
-        self.problem = problem.map(str::to_owned);
+        self.is_view_partial = archived.is_some();
+        let partial = archived.map(|error| {
+            format!(
+                "records from offset {} on may be missing: {error}",
+                span.end
+            )
+        });
+        self.problem = problem.map(str::to_owned).or(partial);
         self.view = Some((span, moment_ms));
         self.head = Some(Arc::new(head));
 
