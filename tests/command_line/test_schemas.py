@@ -140,6 +140,8 @@ def test_records_that_do_not_decode_keep_their_bytes(args: Namespace) -> None:
         assert json.loads(command(*ALL, flag, "-n1"))["base64"] == cut["value_base64"]
         assert "--schema-registry" in command("produce", "t", "--json", stdin=saved, code=1)
         assert "was decoded" in command("bench", "replay", "--file=-", stdin=saved, code=1)
+        keyed = '{"key": {"id": 1}, "value": "text"}'
+        assert "key has no schema" in command("produce", "t", "--json", flag, stdin=keyed, code=1)
         command("produce", "t", "--json", flag, stdin=saved)
         assert (stored(command, "k"), stored(command)) == (keys * 2, values * 2)
 

@@ -58,19 +58,20 @@ impl<'a> Encoder<'a> {
             None => [key, value],
         };
 
-        // `consume` prints a value without a schema as a string. Plain JSON would stop the topic's readers.
-        let lacks_schema =
-            |value: &Written<'_>| value.schema.is_none() && !value.json.starts_with(b"\"");
-        if self.arguments.are_given()
-            && !self.arguments.name_a_schema()
-            && parts[1].as_ref().is_some_and(lacks_schema)
-        {
-            return Err(
-                "the value has no schema; pass --value-schema TOPIC-value, or leave out \
-                        --schema-registry to store plain JSON"
-                    .into(),
-            );
+        if self.arguments.are_given() && !self.arguments.name_a_schema() {
+            check_has_schema("value", parts[1].as_ref())?;
+            check_has_schema("key", parts[0].as_ref().filter(|_| parsed.key.is_some()))?;
         }
         schemas.encode(parts)
     }
+}
+
+/// `consume` prints a part without a schema as a string. Plain JSON would stop the topic's readers.
+fn check_has_schema(name: &str, part: Option<&Written<'_>>) -> Result<(), String> {
+    if part.is_none_or(|it| it.schema.is_some() || it.json.starts_with(b"\"")) {
+        return Ok(());
+    }
+    Err(format!(
+        "the {name} has no schema; pass --{name}-schema TOPIC-{name}, or write it as a string"
+    ))
 }

@@ -7,7 +7,7 @@ use apache_avro::types::Value;
 use apache_avro::{BigDecimal, Decimal, Duration, Schema};
 
 use super::times::Unit;
-use super::{DEFAULT, DIGITS_MAX, LEVELS_MAX, defined, is_tagged, type_name};
+use super::{DEFAULT, DIGITS_MAX, LEVELS_MAX, branch_name, defined, is_tagged, type_name};
 use crate::reason;
 use crate::values::{
     Float, Members, bytes_of, exact_float, is_unbounded, items_of, members_of, string_of, validated,
@@ -193,7 +193,7 @@ impl Converter<'_> {
             let (name, inner) = members.pop_first().filter(|_| members.is_empty())?;
             Some(convert(
                 inner.get(),
-                branches().find(|(_, it)| type_name(it) == name)?,
+                branches().find(|(_, it)| branch_name(union, it) == name)?,
             ))
         };
         if is_tagged(union) {

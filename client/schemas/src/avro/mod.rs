@@ -82,6 +82,17 @@ fn type_name(schema: &Schema) -> String {
     }
 }
 
+/// The tag of a branch. A type named `map` beside a real map gets the dot of the null namespace.
+fn branch_name(union: &apache_avro::schema::UnionSchema, branch: &Schema) -> String {
+    let name = type_name(branch);
+    let is_namesake = |other: &Schema| other.name().is_none() && type_name(other) == name;
+    if branch.name().is_some() && union.variants().iter().any(is_namesake) {
+        format!(".{name}")
+    } else {
+        name
+    }
+}
+
 /// Whether the JSON names the branch, because there are several besides null.
 fn is_tagged(union: &apache_avro::schema::UnionSchema) -> bool {
     union.variants().len() > 1 + usize::from(union.is_nullable())

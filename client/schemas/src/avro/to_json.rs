@@ -8,7 +8,7 @@ use apache_avro::{BigDecimal, Schema};
 use serde::ser::{Error, Serialize, Serializer};
 
 use super::times::Unit;
-use super::{DIGITS_MAX, defined, type_name};
+use super::{DIGITS_MAX, branch_name, defined, type_name};
 use crate::values::{BytesForm, write_float};
 
 pub(super) struct Typed<'a> {
@@ -99,7 +99,7 @@ impl Serialize for Typed<'_> {
                 if matches!(branch, Schema::Null) || !super::is_tagged(union) {
                     typed(it, branch).serialize(out)
                 } else {
-                    out.collect_map([(type_name(branch), typed(it, branch))])
+                    out.collect_map([(branch_name(union, branch), typed(it, branch))])
                 }
             }
             (_, it) => Err(Error::custom(format!("a value is no {}", type_name(it)))),

@@ -1,6 +1,6 @@
 //! Compiles a `.proto` file with its imports.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::prost::Message;
@@ -59,6 +59,21 @@ fn simplify(messages: &mut [DescriptorProto], enums: &mut [EnumDescriptorProto])
     }
 }
 
+/// proto2 allows `foo_bar` beside `fooBar`, but the library rejects their equal JSON names.
+pub(super) fn separate_json_names(messages: &mut [DescriptorProto]) {
+    for message in messages {
+        let mut similar: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for field in &mut message.field {
+            let letters = field.name().replace('_', "").to_lowercase();
+            similar.entry(letters).or_default().push(field);
+        }
+        for field in similar.into_values().filter(|it| it.len() > 1).flatten() {
+            field.json_name.clone_from(&field.name);
+        }
+        separate_json_names(&mut message.nested_type);
+    }
+}
+
 /// Some clients register a descriptor in base64 instead of the source.
 fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
     let mut file = match BASE64_STANDARD.decode(text) {
@@ -81,6 +96,7 @@ fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
     file.service.clear();
     file.extension.iter_mut().for_each(|it| it.options = None);
     simplify(&mut file.message_type, &mut file.enum_type);
+    separate_json_names(&mut file.message_type);
     Ok(file)
 }
 

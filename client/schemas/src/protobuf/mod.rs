@@ -8,11 +8,12 @@ mod imports;
 mod scalars;
 mod shape;
 mod to_json;
+mod widths;
 
 use prost_reflect::prost::Message;
 use prost_reflect::prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::prost_types::FileDescriptorSet;
-use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor};
+use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 use serde::Serialize;
 
 use crate::output::json_of;
@@ -64,9 +65,13 @@ impl Protobuf {
         let invalid = |why: String| {
             format!("{why}; write it with `protoc --include_imports --descriptor_set_out`")
         };
-        let set = FileDescriptorSet::decode(bytes)
+        let mut set = FileDescriptorSet::decode(bytes)
             .map_err(reason)
             .map_err(invalid)?;
+        for file in &mut set.file {
+            imports::separate_json_names(&mut file.message_type);
+        }
+
         let name = set.file.last().map(|it| it.name().to_owned());
         let mut pool = DescriptorPool::global();
         pool.add_file_descriptor_set(set)
@@ -135,7 +140,7 @@ impl Protobuf {
             self.message(how.message)?
         };
 
-        let message = &DynamicMessage::decode(descriptor.clone(), payload).map_err(reason)?;
+        let message = &widths::decode(&descriptor, payload).map_err(reason)?;
         let json = json_of(|out| {
             to_json::Shown {
                 message,

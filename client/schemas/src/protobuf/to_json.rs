@@ -68,8 +68,7 @@ impl Shown<'_> {
             return self.write_unknown(&any.value, out);
         };
 
-        let message =
-            &DynamicMessage::decode(descriptor.clone(), &any.value[..]).map_err(Error::custom)?;
+        let message = &super::widths::decode(&descriptor, &any.value).map_err(Error::custom)?;
         let inner = Shown { message, ..*self };
         if is_boxed(&descriptor) {
             out.serialize_entry("value", &inner)

@@ -255,3 +255,40 @@ fn a_name_decides_only_where_the_framing_is_ambiguous() {
     assert_eq!(read(1, Some("M.B")).unwrap(), "M.B");
     assert_eq!(read(1, None), None);
 }
+
+#[test]
+fn a_number_that_is_wider_than_its_field_is_not_truncated() {
+    for (writer, reader, input, fits) in [
+        ("int64", "int32", "-2147483648", true),
+        ("int64", "int32", "2147483648", false),
+        ("sint64", "sint32", "-2147483648", true),
+        ("sint64", "sint32", "2147483648", false),
+        ("int64", "uint32", "-1", false),
+        ("int64", "bool", "2", false),
+        ("repeated int64", "repeated int32", "[1,4294967297]", false),
+        (".Int64Value", ".Int32Value", "4294967297", false),
+    ] {
+        let json = format!(r#"{{"x":{input}}}"#);
+        let record = protobuf(writer).encode(&json, Some(1), None).unwrap();
+        match protobuf(reader).decode(&record, framed(None)) {
+            Ok((found, _)) => assert!(fits && found == json, "{found}"),
+            Err(why) => assert!(!fits && why.starts_with("x: "), "{why}"),
+        }
+    }
+}
+
+#[test]
+fn similar_names_stay_apart() {
+    let text =
+        "syntax = 'proto2'; message M { optional int32 foo_bar = 1; optional int32 fooBar = 2; }";
+    let json = r#"{"foo_bar":1,"fooBar":2}"#;
+    assert_eq!(through(&parsed("PROTOBUF", text), json).unwrap(), json);
+
+    let union = avro(
+        r#"[{"type": "record", "name": "map", "fields": [{"name": "a", "type": "int"}]},
+            {"type": "map", "values": "int"}]"#,
+    );
+    for json in [r#"{".map":{"a":1}}"#, r#"{"map":{"a":1}}"#] {
+        check(&union, json, Some(json));
+    }
+}
