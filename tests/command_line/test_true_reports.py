@@ -7,7 +7,7 @@ from argparse import Namespace
 import pytest
 
 from command_line.shell import Shell, on_a_cluster, on_a_node
-from kit import operations
+from kit import messages, operations
 from kit.transactions import Producer, stable
 from kit.waiting import until
 
@@ -15,6 +15,7 @@ pytestmark = pytest.mark.middle
 
 SMALL = ("offsets_topic_partitions=1", "transaction_state_log_num_partitions=1")
 GROUPS = [f"g{number}" for number in range(8)]
+PREFERRED_LEADER_NOT_AVAILABLE = 80
 
 
 def write_transactions(shell: Shell, address: str, *values: str) -> Producer:
@@ -49,9 +50,46 @@ def test_an_unfinished_job_is_a_failure(args: Namespace) -> None:
 
         assert producer.send("open") == 0
         assert "incomplete" in shell.run(f"{consume} -o :end", code=1)[1]
+        replay = "highwater bench replay --source-topic t --quiet"
+        assert "open transaction" in shell.run(f"{replay} -o :end", code=1)[1]
 
         rewind = "highwater group reset-offsets mistyped --all-topics --to-earliest --execute"
         assert "has no offsets" in shell.run(rewind, code=1)[1]
+
+
+def test_a_mistyped_name_or_a_lost_output_is_reported(args: Namespace) -> None:
+    with on_a_node(args, SMALL) as (shell, _):
+        shell.run("highwater topic create t; highwater topic create other")
+        shell.run("highwater group reset-offsets g --topic t --to-earliest --execute")
+        for line, code, said in (
+            ("topic list t nope", 3, "matches nope;"),
+            ("group list g 'no*'", 3, "matches no*;"),
+            ("group list g nope --state empty", 3, "matches nope;"),
+            ("group list --state nope", 2, "Stable"),
+            ("cluster log-dirs t nope", 3, "matches nope;"),
+            ("topic describe t 'no*'", 0, "matches no*;"),
+            ("group delete-offsets g --topic other", 0, "has no offset"),
+            ("quota unset --user nope producer_byte_rate", 0, "was not set"),
+            ("debug bundle --log nope", 2, "--log nope"),
+            ("--help >/dev/full", 1, "cannot write"),
+            ("--version >/dev/full", 1, "cannot write"),
+            ("dev --port 0 --print-address --memory >/dev/full", 1, "cannot write"),
+        ):
+            assert said in shell.run(f"highwater {line}", code)[1], line
+
+
+def test_an_election_fails_while_the_preferred_replica_is_down(args: Namespace) -> None:
+    with on_a_cluster(args) as (shell, cluster):
+        shell.run("highwater topic create t -p 1 -r 3; highwater partition move t 0 --to 3,1,2")
+        shell.run("highwater partition elect-leaders")
+        cluster[3].stop()
+        shell.run("highwater produce t -m x")
+        assert "t-0 waits for node 3" in shell.run("highwater partition elect-leaders", code=1)[1]
+
+        with cluster[1].connect() as link:
+            for named in (None, [{"topic": "t", "partitions": [0]}]):
+                response = messages.call(link, "ElectLeaders", 2, topic_partitions=named)
+                assert messages.errors(response) == {PREFERRED_LEADER_NOT_AVAILABLE}
 
 
 def test_a_tail_does_not_count_compacted_records(args: Namespace) -> None:

@@ -92,3 +92,17 @@ pub fn add_warnings(report: &mut Report, seen: Seen, flags: &CommonArguments) {
         !flags.busy_poll || it.kind != highwater_bench_report::WarningKind::ClientBottleneck
     });
 }
+
+/// Fails if any record of the report has failed.
+pub fn require_delivery(report: &Report) -> Result<(), String> {
+    let mut series = report.runs.iter().flat_map(|run| &run.series);
+    let Some(failed) = series.find(|it| it.errors > 0) else {
+        return Ok(());
+    };
+    Err(format!(
+        "{} of {} records were not delivered: {}",
+        failed.errors,
+        failed.errors + failed.records,
+        failed.error_examples.join("; ")
+    ))
+}

@@ -14,7 +14,9 @@ use crate::ladder::Ladder;
 use crate::measure::{Measured, measure};
 use crate::plan::{Pace, Plan};
 use crate::progress::Shown;
-use crate::reporting::{add_warnings, machine, print_line, read_baseline, settings_of, show};
+use crate::reporting::{
+    add_warnings, machine, print_line, read_baseline, require_delivery, settings_of, show,
+};
 use crate::topic::{self, Fill};
 use crate::worker::connect;
 
@@ -28,13 +30,17 @@ pub fn run(command: BenchCommand) -> ExitCode {
         BenchCommand::Load(it) => it,
         BenchCommand::Replay(it) => return highwater_cli::end(Ok(crate::replay::run(&it))),
     };
-    match bench(&command) {
-        Ok(report) => match show(&report, &command.arguments().common) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(why) => failed(&why),
-        },
-        Err(why) => failed(&why),
-    }
+    let flags = command.arguments();
+    let outcome = bench(&command).and_then(|report| {
+        show(&report, &flags.common)?;
+        // A ladder overloads the broker on purpose.
+        if flags.ladder {
+            Ok(())
+        } else {
+            require_delivery(&report)
+        }
+    });
+    outcome.map_or_else(|why| failed(&why), |()| ExitCode::SUCCESS)
 }
 
 fn failed(why: &str) -> ExitCode {

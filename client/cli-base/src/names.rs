@@ -6,6 +6,7 @@
 //! a word that is exactly the name of a group selects only that group.
 
 use std::collections::BTreeSet;
+use std::sync::Once;
 
 use clap::Args;
 use highwater_client::calls::{FetchMetadata, Target};
@@ -14,6 +15,7 @@ use regex::Regex;
 
 use crate::CommandError;
 use crate::group_listing::Listing;
+use crate::output::warn;
 
 /// How the words of a command are meant.
 #[derive(Clone, Copy, Debug, Default, Args)]
@@ -33,8 +35,8 @@ pub struct Names {
 
 #[derive(Debug)]
 struct Pattern {
-    /// The word itself, if it may also be a literal name.
-    literal: Option<String>,
+    word: String,
+    may_be_literal: bool,
     regex: Regex,
     matches_internal: bool,
 }
@@ -75,7 +77,8 @@ impl Names {
                 ))
             })?;
             names.patterns.push(Pattern {
-                literal: (!syntax.regex).then(|| word.clone()),
+                word: word.clone(),
+                may_be_literal: !syntax.regex,
                 regex: whole,
                 matches_internal: word.trim_start_matches('^').starts_with("__"),
             });
@@ -91,7 +94,7 @@ impl Names {
     /// Turns each pattern that is exactly an existing name into that name.
     fn prefer_exact(&mut self, exists: impl Fn(&str) -> bool) {
         self.patterns.retain(|pattern| {
-            let name = pattern.literal.as_ref().filter(|name| exists(name));
+            let name = Some(&pattern.word).filter(|name| pattern.may_be_literal && exists(name));
             self.exact.extend(name.cloned());
             name.is_none()
         });
@@ -125,6 +128,7 @@ impl Names {
             let selected = all.topics.into_iter();
             let selected = selected.filter(|topic| self.selects(&topic.name, topic.is_internal));
             names.extend(selected.map(|topic| topic.name));
+            self.warn_of_unmatched("topic", &names);
         }
         Ok(names.into_iter().collect())
     }
@@ -152,6 +156,7 @@ impl Names {
             let listing = Listing::fetch(client, &[]).await?;
             names.extend(self.resolve_groups(&listing));
             failure = listing.failure();
+            self.warn_of_unmatched("group", &names);
         }
         if names.is_empty() && !self.words.is_empty() {
             return Err(failure.unwrap_or_else(|| self.nothing("group")));
@@ -165,16 +170,44 @@ impl Names {
         failure.map_or(Ok(names), Err)
     }
 
+    /// The error for those words that match none of the `selected` names, if there are any.
+    pub fn unmatched(&self, kind: &str, selected: &BTreeSet<String>) -> Option<CommandError> {
+        let unused = self
+            .patterns
+            .iter()
+            .filter(|it| !selected.iter().any(|name| it.regex.is_match(name)));
+        let words = self
+            .exact
+            .difference(selected)
+            .chain(unused.map(|it| &it.word));
+        let words = Vec::from_iter(words.cloned());
+        (!words.is_empty()).then(|| nothing_matches(kind, &words))
+    }
+
+    /// A command goes on with the other names. It may resolve them again and again, so this warns once.
+    fn warn_of_unmatched(&self, kind: &str, selected: &BTreeSet<String>) {
+        static WARNING: Once = Once::new();
+        if !selected.is_empty()
+            && let Some(error) = self.unmatched(kind, selected)
+        {
+            WARNING.call_once(|| warn(&error.to_string()));
+        }
+    }
+
     /// The end of a command whose words select no `kind`.
     pub fn nothing(&self, kind: &str) -> CommandError {
-        let matching = match self.words.is_empty() {
-            true => String::new(),
-            false => format!(" that matches {}", self.words.join(" or ")),
-        };
-        CommandError::Nothing(format!(
-            "there is no {kind}{matching}; `highwater {kind} list` shows what exists"
-        ))
+        nothing_matches(kind, &self.words)
     }
+}
+
+fn nothing_matches(kind: &str, words: &[String]) -> CommandError {
+    let matching = match words.is_empty() {
+        true => String::new(),
+        false => format!(" that matches {}", words.join(" or ")),
+    };
+    CommandError::Nothing(format!(
+        "there is no {kind}{matching}; `highwater {kind} list` shows what exists"
+    ))
 }
 
 #[cfg(test)]

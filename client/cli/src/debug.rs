@@ -95,7 +95,7 @@ async fn settings(
     Ok(entries.into_iter().map(|it| (it.name, it.value)).collect())
 }
 
-async fn topics(client: &Client) -> Result<Value, CommandError> {
+async fn topics(client: &Client, missing: &mut Vec<String>) -> Result<Value, CommandError> {
     let mut topics = Vec::new();
     for topic in client
         .call(Target::Any, &FetchMetadata { topics: None })
@@ -115,6 +115,7 @@ async fn topics(client: &Client) -> Result<Value, CommandError> {
                 ConfigResource::Topic(topic.name.clone()),
             )
             .await
+            .inspect_err(|why| missing.push(format!("the settings of {}: {why}", topic.name)))
             .ok(),
             false => None,
         };
@@ -187,7 +188,8 @@ impl Bundle {
                 .await
                 .map(|it| json!(it)),
         );
-        self.add_json("topics.json", in_time(topics(&client)).await);
+        let topics = in_time(topics(&client, &mut self.missing)).await;
+        self.add_json("topics.json", topics);
         client.refresh(Some(Vec::new())).await?;
         for node in client.call(Target::Any, &DescribeCluster).await?.brokers {
             match node.fenced {
@@ -257,6 +259,12 @@ pub(crate) async fn run(
         log,
     }: DebugCommand,
 ) -> Result<(), CommandError> {
+    for path in &log {
+        File::open(path).map_err(|error| {
+            CommandError::Usage(format!("cannot read --log {}: {error}", path.display()))
+        })?;
+    }
+
     let failed = |error| {
         CommandError::Failed(format!(
             "cannot create {}: {error}; choose another --output",

@@ -11,8 +11,22 @@ use highwater_client::file::expand_home;
 #[must_use]
 pub fn parse_arguments<T: Parser>() -> T {
     let mut command = expanding_home(T::command());
-    let parsed = T::from_arg_matches_mut(&mut command.get_matches_mut());
+    let matches = command.try_get_matches_from_mut(std::env::args_os());
+    let parsed =
+        T::from_arg_matches_mut(&mut matches.unwrap_or_else(|message| exit_with(&message)));
     parsed.unwrap_or_else(|error| error.format(&mut command).exit())
+}
+
+/// As `clap::Error::exit`, but a help or version that cannot be written is a failure.
+fn exit_with(message: &clap::Error) -> ! {
+    let mut code = message.exit_code();
+    if let Err(error) = message.print()
+        && error.kind() != std::io::ErrorKind::BrokenPipe
+    {
+        crate::output::complain(&crate::CommandError::Output(error));
+        code = code.max(1);
+    }
+    std::process::exit(code)
 }
 
 fn expanding_home(command: Command) -> Command {

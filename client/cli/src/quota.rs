@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::Preview;
-use crate::output::{Lean, Table, or_dash, print_either};
+use crate::output::{Lean, Table, or_dash, print_either, warn};
 use crate::watch::{Report, Watched};
 
 pub(crate) const HELP: &str = "Examples:
@@ -155,10 +155,27 @@ async fn change(
         entity: entity.entity()?,
         values,
     };
+    warn_of_absent(&client, &call).await?;
     client.call(Target::Any, &call).await?;
     list(&client, Some(&call.entity), &[])
         .await?
         .print(common.json)
+}
+
+/// Removing an absent quota succeeds, so that a script can be repeated. It may also be a mistyped name.
+async fn warn_of_absent(client: &Client, call: &AlterQuotas) -> Result<(), CommandError> {
+    let mut quotas = client.call(Target::Any, &ListQuotas).await?.into_iter();
+    let (_, known) = quotas
+        .find(|(entity, _)| *entity == call.entity)
+        .unwrap_or_default();
+    for (key, value) in &call.values {
+        if value.is_none() && !known.contains_key(key) {
+            warn(&format!(
+                "{key} was not set there; see `highwater quota list`"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// The quotas of one entity or of all, without some keys.

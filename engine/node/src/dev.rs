@@ -7,12 +7,14 @@
 mod cluster;
 
 use std::fs;
+use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use highwater_cli::arguments::key_value;
+use rustix::process::{Signal, getpid, kill_process};
 
 use crate::{logging, output, serve};
 
@@ -190,15 +192,26 @@ pub fn run(args: &DevArgs) -> Result<(), String> {
         return cluster::run(args, &config);
     }
     logging::install(&config.log_level, config.log_format)?;
+    let mut announced = Ok(());
     let ready = |address: SocketAddr, line: Option<&str>| match args.print_address {
-        true => logging::print(&format!("{address}\n")),
+        true => {
+            announced = announce(&address.to_string());
+            if announced.is_err() {
+                let _ = kill_process(getpid(), Signal::TERM);
+            }
+        }
         false => {
             logging::print(&[line.unwrap_or_default(), &greeting(address, &throw_away.0)].concat())
         }
     };
-    serve::serve(config, None, ready)
-        .map(drop)
-        .map_err(|error| error.to_string())
+    serve::serve(config, None, ready).map_err(|error| error.to_string())?;
+    announced
+}
+
+/// Prints the line of `--print-address`. Without it nobody finds the nodes, so they have to stop.
+fn announce(addresses: &str) -> Result<(), String> {
+    writeln!(std::io::stdout(), "{addresses}")
+        .map_err(|error| format!("cannot write the address: {error}"))
 }
 
 /// The bucket of tiered topics, inside the data directory.

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use clap::Args;
-use highwater_bench_report::{Broker, Report, Series, Setting};
+use highwater_bench_report::{Broker, Report, Setting};
 use highwater_cli_base::CommandError;
 use highwater_cli_base::interrupt::Interrupt;
 use highwater_cli_base::position::Span;
@@ -26,7 +26,7 @@ use crate::arguments::CommonArguments;
 use crate::clock::wall_ns;
 use crate::progress::Shown;
 use crate::recorder::SeriesKind;
-use crate::reporting::{add_warnings, machine, read_baseline, settings_of, show};
+use crate::reporting::{add_warnings, machine, read_baseline, require_delivery, settings_of, show};
 use crate::worker::{connect_to, in_words, no_timer};
 
 /// Seconds of progress that wait to be shown.
@@ -232,17 +232,5 @@ pub fn run(arguments: &ReplayArguments) -> Result<(), CommandError> {
     };
     add_warnings(&mut report, seen, flags);
     show(&report, flags).map_err(CommandError::Failed)?;
-    outcome.and_then(|()| require_delivery(&report.runs[0].series[0]))
-}
-
-fn require_delivery(sent: &Series) -> Result<(), CommandError> {
-    if sent.errors == 0 {
-        return Ok(());
-    }
-    Err(CommandError::Failed(format!(
-        "{} of {} records were not delivered: {}",
-        sent.errors,
-        sent.errors + sent.records,
-        sent.error_examples.join("; ")
-    )))
+    outcome.and_then(|()| require_delivery(&report).map_err(CommandError::Failed))
 }

@@ -62,6 +62,8 @@ pub struct Timeline {
     heads: BinaryHeap<Reverse<(Option<i64>, usize)>>,
     /// The lanes that are neither in `heads` nor known to have ended.
     unqueued: Vec<usize>,
+    /// Why the range ends before the end that the user has named.
+    shortfall: Option<String>,
     pub schedule: Schedule,
 }
 
@@ -96,7 +98,7 @@ impl Timeline {
             span, isolation, ..
         } = selection;
         let times = TimeRange::between(span.from, span.to, client.now().wall_ms);
-        let mut lanes = Vec::new();
+        let (mut lanes, mut shortfall) = (Vec::new(), None);
         for topic in selection.topics {
             let partitions = chosen_partitions(client, topic, selection.partitions).await?;
             let starts = locate(
@@ -123,9 +125,11 @@ impl Timeline {
                     && let Some(stable) = last_stable_offset(client, &at).await?
                 {
                     if stable < end {
-                        warn(&format!(
+                        let why = format!(
                             "{at} is read only up to its open transaction at offset {stable}"
-                        ));
+                        );
+                        warn(&why);
+                        shortfall = span.to.and(Some(why));
                     }
                     unread.end = unread.end.min(stable);
                 }
@@ -138,7 +142,12 @@ impl Timeline {
                 });
             }
         }
-        Timeline::start(Origin::Cluster(client.clone(), isolation), lanes, schedule).await
+        let origin = Origin::Cluster(client.clone(), isolation);
+        let timeline = Timeline::start(origin, lanes, schedule).await?;
+        Ok(Timeline {
+            shortfall,
+            ..timeline
+        })
     }
 
     /// Reads the whole output of `consume --json` or `--raw` into an unnamed file in `directory`.
@@ -161,6 +170,7 @@ impl Timeline {
             unqueued: (0..lanes.len()).collect(),
             lanes,
             heads: BinaryHeap::new(),
+            shortfall: None,
             schedule,
         };
         timeline.queue().await?;
@@ -198,7 +208,10 @@ impl Timeline {
     pub async fn next(&mut self) -> Result<Option<(Rc<str>, Timed)>, CommandError> {
         self.queue().await?;
         let Some(Reverse((time, index))) = self.heads.pop() else {
-            return Ok(None);
+            return self
+                .shortfall
+                .take()
+                .map_or(Ok(None), |why| Err(CommandError::Failed(why)));
         };
         self.unqueued.push(index);
         let lane = &mut self.lanes[index];

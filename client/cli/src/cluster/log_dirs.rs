@@ -1,5 +1,7 @@
 //! `highwater cluster log-dirs`: what each node has on its disk, and the room that is left.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use highwater_client::calls::{DescribeCluster, DescribeDisks, LogDirectory, Target};
 use highwater_client::driver::on_tokio::Client;
@@ -39,6 +41,7 @@ async fn look(client: &Client, arguments: &LogDirsArguments) -> Result<Report, C
         ("VOLUME", Lean::Right),
     ]);
     let (mut rows, mut silent) = (Vec::new(), Vec::new());
+    let mut stored = BTreeSet::new();
     client.refresh(Some(Vec::new())).await?;
     for node in client.call(Target::Any, &DescribeCluster).await?.brokers {
         if node.fenced {
@@ -51,11 +54,16 @@ async fn look(client: &Client, arguments: &LogDirsArguments) -> Result<Report, C
                 let has_lines = !arguments.topics.is_empty();
                 let row = |it: &LogDirectory| add(node.id, it, (&names, has_lines), &mut table);
                 rows.extend(directories.iter().map(row));
+                stored.extend(directories.into_iter().flat_map(|it| it.topics.into_keys()));
             }
         }
     }
     let mut report = Report::new(json!(rows), table.render());
-    report.failure = (!silent.is_empty()).then(|| CommandError::Failed(silent.join("; ")));
+    report.failure = if silent.is_empty() {
+        names.unmatched("topic", &stored)
+    } else {
+        Some(CommandError::Failed(silent.join("; ")))
+    };
     Ok(report)
 }
 

@@ -18,6 +18,17 @@ use crate::watch::{Report, Watched};
 const LACKS_GROUPS: &str = "there may be other groups: part of __consumer_offsets is lost; `highwater \
  group accept-loss` shows the surviving commits";
 
+const STATES: [&str; 8] = [
+    "Stable",
+    "Empty",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Assigning",
+    "Reconciling",
+    "NotReady",
+    "Dead",
+];
+
 #[derive(Debug, Args)]
 pub struct ListArguments {
     /// Names or patterns of groups; all without any.
@@ -25,9 +36,8 @@ pub struct ListArguments {
     groups: Vec<String>,
     #[command(flatten)]
     syntax: Syntax,
-    /// Only groups in this state: Stable, Empty, PreparingRebalance, CompletingRebalance, Assigning,
-    /// Reconciling, Dead.
-    #[arg(long, value_name = "STATE")]
+    /// Only groups in this state.
+    #[arg(long, value_name = "STATE", value_parser = STATES, ignore_case = true)]
     state: Vec<String>,
     /// Only groups that have records left to read. Exit code 3 when none has.
     #[arg(long)]
@@ -151,10 +161,12 @@ pub(super) async fn run(arguments: &ListArguments) -> Result<(), CommandError> {
 async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, CommandError> {
     let mut names = Names::parse(&arguments.groups, arguments.syntax)?;
     let listing = Listing::fetch(client, &arguments.state).await?;
-    if !arguments.state.is_empty() && !names.is_literal() {
+    let existing = if arguments.state.is_empty() || arguments.groups.is_empty() {
+        names.resolve_groups(&listing)
+    } else {
         // An exact name wins over a pattern, whatever the state of its group is.
-        names.resolve_groups(&Listing::fetch_once(client, &[]).await?);
-    }
+        names.resolve_groups(&Listing::fetch_once(client, &[]).await?)
+    };
     let (mut lags, mut groups) = (Lags::default(), Vec::new());
     for name in names.resolve_groups(&listing) {
         let listed = listing.groups[&name].clone();
@@ -176,6 +188,8 @@ async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, Comm
             (false, true) => report.text += "No group is in that state\n",
         }
     }
+    let unmatched = names.unmatched("group", &existing.into_iter().collect());
+    report.failure = report.failure.or(unmatched);
     if listing.is_damaged {
         report.failure = Some(CommandError::Failed(LACKS_GROUPS.to_string()));
     }

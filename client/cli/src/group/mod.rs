@@ -11,7 +11,8 @@ mod reset;
 mod settings;
 
 use clap::{Args, Subcommand};
-use highwater_client::calls::{DeleteGroup, OffsetDelete};
+use highwater_client::calls::{DeleteGroup, FetchStanding, OffsetDelete};
+use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
 use serde_json::json;
 
@@ -22,7 +23,7 @@ use crate::arguments::Common;
 use crate::confirmation::{Confirmation, deleted, some_of};
 use crate::names::{Names, Syntax};
 use crate::offsets::chosen_partitions;
-use crate::output::{counted, line, print_either};
+use crate::output::{counted, line, print_either, warn};
 pub(crate) use highwater_cli_base::group_listing::{Listing, OFFSETS_TOPIC};
 
 /// What is printed instead of an empty table.
@@ -236,6 +237,22 @@ async fn delete(
     outcome
 }
 
+/// Deleting an absent offset succeeds, so that a script can be repeated. It may also be the wrong topic.
+async fn warn_if_uncommitted(client: &Client, call: &OffsetDelete) {
+    let group = &call.group;
+    let fetch = FetchStanding {
+        group: group.clone(),
+    };
+    if let Ok(standing) = client.call_coordinator(group, &fetch).await
+        && !standing
+            .partitions
+            .iter()
+            .any(|(at, _)| call.partitions.contains(at))
+    {
+        warn(&format!("group {group} has no offset in these partitions"));
+    }
+}
+
 async fn delete_offsets(
     common: Common,
     group: String,
@@ -256,9 +273,12 @@ async fn delete_offsets(
     };
     if queue::is_queue(&client, &group).await {
         queue::delete_offsets(&client, &call, executes).await?;
-    } else if executes {
-        for (_, result) in client.call_coordinator(&group, &call).await? {
-            result?;
+    } else {
+        warn_if_uncommitted(&client, &call).await;
+        if executes {
+            for (_, result) in client.call_coordinator(&group, &call).await? {
+                result?;
+            }
         }
     }
     let (mut text, mut rows) = (String::new(), Vec::new());

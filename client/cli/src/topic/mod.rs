@@ -239,9 +239,10 @@ async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, Comm
     }
 
     let mut topics = metadata.topics;
+    topics.retain(|topic| names.selects(&topic.name, topic.is_internal));
+    let unmatched = names.unmatched("topic", &topics.iter().map(|it| it.name.clone()).collect());
     topics.retain(|topic| {
-        names.selects(&topic.name, topic.is_internal)
-            && !(arguments.exclude_internal && topic.is_internal)
+        !(arguments.exclude_internal && topic.is_internal)
             && arguments.filter.keeps(Health::judged(topic, &verdict))
     });
     topics.sort_by(|one, other| one.name.cmp(&other.name));
@@ -274,6 +275,7 @@ async fn list(client: &Client, arguments: &ListArguments) -> Result<Report, Comm
         }));
     }
     let mut report = Report::new(json!(rows), table.render());
+    report.failure = unmatched;
     if rows.is_empty() {
         report.text.clear();
         match (arguments.filter.nothing(), arguments.names.is_empty()) {

@@ -86,11 +86,11 @@ fn supervise(args: &DevArgs, config: &NodeConfig) -> Result<(), Box<dyn Error>> 
             node.0.id()
         );
     }
-    let _ = output::print(&if args.print_address {
-        addresses + "\n"
+    if args.print_address {
+        super::announce(&addresses)?;
     } else {
-        text + &greeting(&clients[0], &config.data_dir)
-    });
+        let _ = output::print(&(text + &greeting(&clients[0], &config.data_dir)));
+    }
     while !wait_for_stop(10 * POLL) {
         nodes.retain_mut(|node| !has_ended(node));
         if nodes.is_empty() {
