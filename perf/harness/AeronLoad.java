@@ -7,6 +7,7 @@ import io.aeron.archive.status.RecordingPos;
 import io.aeron.driver.MediaDriver;
 import io.aeron.driver.ThreadingMode;
 import java.util.Arrays;
+import java.util.concurrent.locks.LockSupport;
 import org.agrona.concurrent.BusySpinIdleStrategy;
 import org.agrona.concurrent.UnsafeBuffer;
 import org.agrona.concurrent.status.CountersReader;
@@ -21,6 +22,8 @@ public final class AeronLoad {
     private static final long SECOND_NS = 1_000_000_000L;
     /** Long enough for the compiler, which shares the load's CPU. */
     private static final long WARM_UP_NS = 3 * SECOND_NS;
+    /** As in polling_loads.rs, which has the reason. */
+    private static final long POLL_PAUSE_NS = 400_000;
 
     private final UnsafeBuffer value = new UnsafeBuffer(new byte[1024]);
     private final ExclusivePublication publication;
@@ -94,6 +97,7 @@ public final class AeronLoad {
             for (; stored < sent && positions[stored] <= recorded; stored++) {
                 latencies[stored] = now - stored * SECOND_NS / rate;
             }
+            LockSupport.parkNanos(POLL_PAUSE_NS);
         }
         return Arrays.copyOfRange(latencies, (int) (WARM_UP_NS * rate / SECOND_NS), total);
     }

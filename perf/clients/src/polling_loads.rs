@@ -1,4 +1,4 @@
-//! Records of 1 KiB through the polling producer, which never sleeps.
+//! Records of 1 KiB through the polling producer.
 
 use std::time::{Duration, Instant};
 
@@ -9,6 +9,9 @@ use crate::Outcome;
 
 const VALUE: [u8; 1024] = [7; 1024];
 const WARM_UP: Duration = Duration::from_secs(1);
+/// The open loop sleeps between polls. If every CPU of a virtual machine spins, its host's I/O exceeds the
+/// machine's CPU quota, and the host stops it for milliseconds.
+const POLL_PAUSE: Duration = Duration::from_micros(400);
 
 /// Returns whether the producer took the record.
 fn offer(producer: &mut Producer, topic: &str) -> Outcome<bool> {
@@ -74,6 +77,7 @@ pub fn at_rate(address: &str, topic: &str, time: Duration, rate: u32) -> Outcome
                 latencies_ns.record((now - due(delivery.token)).as_nanos() as u64)?;
             }
         }
+        std::thread::sleep(POLL_PAUSE);
     }
     print(&latencies_ns);
     Ok(())
