@@ -111,8 +111,13 @@ def test_a_moment_within_an_archived_object_serves_the_records_before_it(args, p
         wait_for(broker, "uploaded_end", offset + 1)
         return {key for key in store.objects.copy() if "/objects/" in key}
 
-    with mock_store(path) as store, serving(args, path, store) as broker, broker.connect() as link:
+    with (
+        mock_store(path) as store,
+        serving(args, path, store, "tier_upload_interval_ms=2s") as broker,
+        broker.connect() as link,
+    ):
         enable(broker)
+        wait_for(broker, "uploaded_end", 0)
         past, future = now_ms() - 60_000, now_ms() + 600_000
         readable = upload(past)
         archived = upload(past, future) - readable
@@ -121,6 +126,7 @@ def test_a_moment_within_an_archived_object_serves_the_records_before_it(args, p
         said = command(broker, "tier", "attach", "jobs", "--until=0s", "--prefix=old-", code=1)
         assert "has archived" in tier(broker, "old-jobs")["problem"], said
         assert read(broker, "old-jobs", "--max-records=1") == ["x"]
+        assert kafka.fetch(link, "old-jobs", 0, 1, 1, 5000)[0] == KAFKA_STORAGE_ERROR
 
         store.intercept = lambda _: None
         until(lambda: not tier(broker, "old-jobs")["problem"], "the object is back")
@@ -128,10 +134,11 @@ def test_a_moment_within_an_archived_object_serves_the_records_before_it(args, p
 
 
 def test_denied_deletions_are_reported(args, path):
-    with mock_store(path) as store, serving(args, path, store) as broker:
+    often = "tier_upload_interval_ms=200"
+    with mock_store(path) as store, serving(args, path, store, often) as broker:
         store.intercept = lambda it: DENIED if it.kind == "delete" else None
         enable(broker)
-        for end in range(1, 5):
+        for end in range(1, 7):
             command(broker, "produce", "jobs", "-mx")
             wait_for(broker, "uploaded_end", end)
         broker.line(lambda it: "cannot delete from the bucket" in it, 10, "warn")
@@ -141,6 +148,7 @@ def test_a_backup_takes_no_records_while_its_last_object_is_archived(args, path)
     with mock_store(path) as store:
         for end in (len(LINES), 2 * len(LINES)):
             with serving(args, path, store, "tier_upload_interval_ms=500") as broker:
+                until(lambda: not tier(broker).get("held"), "the log takes records")
                 fill(broker)
                 enable(broker)
                 wait_for(broker, "local_start", end)

@@ -95,8 +95,7 @@ pub(super) struct Leader {
     pub conflicting: u64,
     /// What it serves instead of the head's span, and as of which moment.
     pub view: Option<(Span, i64)>,
-    /// An archived object hides the end of the view.
-    is_view_partial: bool,
+    pub hidden_end: Option<attached::HiddenEnd>,
     /// The result of the last comparison.
     pub coverage: Coverage,
     /// The offset and the reason of a cut by which another cluster has dropped records of this log.
@@ -147,7 +146,7 @@ impl Leader {
             claim_due_ns: None,
             conflicting: 0,
             view: None,
-            is_view_partial: false,
+            hidden_end: None,
             coverage: Coverage::Unknown,
             foreign_cut: None,
             inherited_end: None,

@@ -85,10 +85,17 @@ impl Tiering {
             return Some(local_start);
         }
         match self.span(log) {
-            Some(span) if span.extents.is_empty() => Some(local_start),
+            Some(span) if span.extents.is_empty() && !self.has_hidden_end(log) => Some(local_start),
             Some(span) => Some(local_start.min(Offset(span.start))),
             None => mutant("O09").then_some(local_start),
         }
+    }
+
+    fn has_hidden_end(&self, log: LogId) -> bool {
+        self.work
+            .logs
+            .leader(log)
+            .is_some_and(|it| it.hidden_end.is_some())
     }
 
     /// The offset up to which a compacted log may purge tombstones, if it has a backup.
@@ -113,8 +120,10 @@ impl Tiering {
         let mut reader = self.reader(log, offsets.clone(), Timestamp::MIN)?;
         let Some(extent) = reader.locate()?.filter(|it| it.from <= offsets.start) else {
             let offset = offsets.start;
-            let problem =
-                format!("offset {offset} is in neither tier; run `highwater tier verify`");
+            let problem = match &reader.leader.hidden_end {
+                Some(hidden) => hidden.problem(),
+                None => format!("offset {offset} is in neither tier; run `highwater tier verify`"),
+            };
             self.outputs.push(Output::Failed(log, problem));
             return Err(Miss::Lost);
         };

@@ -19,8 +19,63 @@ use crate::owner;
 pub struct View {
     head: Version<Head>,
     span: Span,
-    /// The span ends early, because the end of the moment is in this archived object.
-    archived: Option<TierError>,
+    hidden: Option<HiddenEnd>,
+}
+
+/// An archived extent that may have the last records of the moment.
+#[derive(Clone, Debug)]
+pub struct HiddenEnd {
+    extent: Extent,
+    error: TierError,
+    /// The records before this offset surely belong to the moment.
+    known: i64,
+}
+
+impl HiddenEnd {
+    pub fn problem(&self) -> String {
+        format!(
+            "the records from offset {} on are not served: {}",
+            self.known, self.error
+        )
+    }
+
+    /// The log includes the first archived offset, so that consumers get an error instead of a false end.
+    /// A log that is long enough stays: an earlier leader may have read the extent.
+    fn log_end(&self, present: i64) -> i64 {
+        if present > 0 && present >= self.known {
+            present
+        } else {
+            self.extent.from + 1
+        }
+    }
+}
+
+/// The end of a moment within a span, as far as it is known.
+async fn find_end(
+    bucket: &dyn Bucket,
+    prefix: Prefix,
+    span: &Span,
+    until_ms: Timestamp,
+    earlier: Option<HiddenEnd>,
+) -> Result<(i64, Option<HiddenEnd>), TierError> {
+    // A new search would download the object before it again.
+    if let Some(hidden) = earlier
+        && let Err(TierError::Archived(_)) = Node::load(bucket, prefix, hidden.extent).await
+    {
+        return Ok((hidden.known, Some(hidden)));
+    }
+
+    let mut archived = None;
+    let end = end_by(bucket, prefix, &span.extents, until_ms, &mut archived).await?;
+    let known = end.unwrap_or(0).max(span.start);
+    Ok((
+        known,
+        archived.map(|(extent, error)| HiddenEnd {
+            extent,
+            error,
+            known,
+        }),
+    ))
 }
 
 /// The offset after the last batch that begins by a moment, if there is one.
@@ -32,7 +87,7 @@ async fn end_by(
     prefix: Prefix,
     extents: &[Extent],
     until_ms: Timestamp,
-    archived: &mut Option<TierError>,
+    archived: &mut Option<(Extent, TierError)>,
 ) -> Result<Option<i64>, TierError> {
     let last_whole = extents
         .iter()
@@ -54,7 +109,7 @@ async fn end_by(
             Err(error) if error.is_loss() => Some(extent.to),
             // It may come back, and later records must not be served then.
             Err(error @ TierError::Archived(_)) => {
-                *archived = Some(error);
+                *archived = Some((*extent, error));
                 None
             }
             Err(error) => return Err(error),
@@ -78,7 +133,8 @@ impl Leader {
         let final_end = self
             .span()
             .map(|span| span.end)
-            .filter(|end| Some(*end) < uploaded_end && !self.is_view_partial);
+            .filter(|end| Some(*end) < uploaded_end && self.hidden_end.is_none());
+        let earlier = self.hidden_end.clone();
 
         let read = async move |bucket: &dyn Bucket| {
             let bucket = bucket.select(id)?;
@@ -89,30 +145,20 @@ impl Leader {
             }
 
             let span = head.body.as_of(moment_ms);
-            let mut archived = None;
-            let mut end = match (until_ms, final_end) {
-                (None, _) => span.end,
-                (Some(_), Some(end)) => end,
-                (Some(ms), None) => end_by(bucket, prefix, &span.extents, ms, &mut archived)
-                    .await?
-                    .unwrap_or(0)
-                    .max(span.start),
+            let (end, hidden) = match (until_ms, final_end) {
+                (None, _) => (span.end, None),
+                (Some(_), Some(end)) => (end, None),
+                (Some(ms), None) => find_end(bucket, prefix, &span, ms, earlier).await?,
             };
-            if archived.is_some() {
-                // An earlier leader may have found the end while the object was readable.
-                end = end.max(log_end.min(span.end));
-            }
 
             let span = Span {
                 start: span.start.min(end),
-                end,
+                end: hidden
+                    .as_ref()
+                    .map_or(end, |it| it.log_end(log_end).min(span.end)),
                 extents: span.clipped(0..end).collect(),
             };
-            Ok(View {
-                head,
-                span,
-                archived,
-            })
+            Ok(View { head, span, hidden })
         };
         job(async move |bucket| Done::Viewed {
             session,
@@ -125,11 +171,7 @@ impl Leader {
         let Role::Attached { until_ms, .. } = self.settings.role else {
             return;
         };
-        let View {
-            head,
-            span,
-            archived,
-        } = match result {
+        let View { head, span, hidden } = match result {
             Ok(found) => found,
             Err(error) => return self.fail(cx, &error),
         };
@@ -138,7 +180,8 @@ impl Leader {
         let log_end = cx.store.log_end(self.session.log).0;
         let problem = if span.end < log_end {
             Some(
-                "the bucket's owner has deleted or cut the topic; delete this one, and attach it again",
+                "the bucket's owner has deleted or cut the topic, or the moment ends before an object that \
+                 was archived; delete this topic, and attach it again",
             )
         } else if until_ms.is_some() && (head.sequence == 0 || !head.body.is_whole_as_of(moment_ms))
         {
@@ -150,13 +193,8 @@ impl Leader {
             None
         };
         self.succeed(cx);
-        self.is_view_partial = archived.is_some();
-        let partial = archived.map(|error| {
-            format!(
-                "records from offset {} on may be missing: {error}",
-                span.end
-            )
-        });
+        let partial = hidden.as_ref().map(HiddenEnd::problem);
+        self.hidden_end = hidden;
         self.problem = problem.map(str::to_owned).or(partial);
         self.view = Some((span, moment_ms));
         self.head = Some(Arc::new(head));
