@@ -78,18 +78,27 @@ def test_a_mistyped_name_or_a_lost_output_is_reported(args: Namespace) -> None:
             assert said in shell.run(f"highwater {line}", code)[1], line
 
 
-def test_an_election_fails_while_the_preferred_replica_is_down(args: Namespace) -> None:
+def test_an_election_fails_while_the_preferred_replica_is_away(args: Namespace) -> None:
     with on_a_cluster(args) as (shell, cluster):
         shell.run("highwater topic create t -p 1 -r 3; highwater partition move t 0 --to 3,1,2")
         shell.run("highwater partition elect-leaders")
+
+        def check_rejected(*topics: str) -> None:
+            with cluster[1].connect() as link:
+                for named in (None, [{"topic": it, "partitions": [0]} for it in topics]):
+                    response = messages.call(link, "ElectLeaders", 2, topic_partitions=named)
+                    assert set(messages.values(response, "topic")) >= set(topics)
+                    assert messages.errors(response) == {PREFERRED_LEADER_NOT_AVAILABLE}
+
+        shell.run("highwater cluster maintain 3 --wait")
+        cluster[1].attempt(lambda: check_rejected("t"), "reject the election")
+        shell.run("highwater cluster resume 3")
+
+        shell.run("highwater topic create u -p 1 -r 1; highwater partition move u 0 --to 3")
         cluster[3].stop()
         shell.run("highwater produce t -m x")
-        assert "t-0 waits for node 3" in shell.run("highwater partition elect-leaders", code=1)[1]
-
-        with cluster[1].connect() as link:
-            for named in (None, [{"topic": "t", "partitions": [0]}]):
-                response = messages.call(link, "ElectLeaders", 2, topic_partitions=named)
-                assert messages.errors(response) == {PREFERRED_LEADER_NOT_AVAILABLE}
+        assert "waits for node 3" in shell.run("highwater partition elect-leaders", code=1)[1]
+        check_rejected("t", "u")
 
 
 def test_a_tail_does_not_count_compacted_records(args: Namespace) -> None:

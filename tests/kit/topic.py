@@ -4,7 +4,6 @@ Every wait asks all nodes that run, because a client may ask any of them.
 """
 
 import contextlib
-import contextlib
 from collections.abc import Mapping, Sequence
 
 from kit import commands, kafka, messages, records

@@ -103,7 +103,7 @@ pub struct Controller {
     unfit_nodes: Vec<i32>,
     filling_nodes: Vec<i32>,
     lost_nodes: Vec<i32>,
-    down_nodes: Vec<i32>,
+    absent_nodes: Vec<i32>,
     /// The last warning about the default replication factor: clients retry, the log does not repeat.
     last_warning: String,
     mirror_reports: mirror_reports::Reports,
@@ -133,7 +133,7 @@ impl Controller {
             unfit_nodes: Vec::new(),
             filling_nodes: Vec::new(),
             lost_nodes: Vec::new(),
-            down_nodes: Vec::new(),
+            absent_nodes: Vec::new(),
             last_warning: String::new(),
             mirror_reports: Default::default(),
         }
@@ -251,7 +251,7 @@ impl Controller {
             }
             Change::ElectPreferredLeaders { partitions } => partitions
                 .iter()
-                .map(|partition| elect_preferred(partition, &self.down_nodes, image, records))
+                .map(|partition| elect_preferred(partition, &self.absent_nodes, image, records))
                 .collect(),
             Change::Finalize {
                 version,

@@ -13,8 +13,8 @@ use crate::record::MetadataRecord;
 
 impl Controller {
     /// These nodes cannot win a preferred election.
-    pub fn know_down_nodes(&mut self, nodes: Vec<i32>) {
-        self.down_nodes = nodes;
+    pub fn know_absent_nodes(&mut self, nodes: Vec<i32>) {
+        self.absent_nodes = nodes;
     }
 
     pub(super) fn reassign(
@@ -99,7 +99,7 @@ fn take_over(
 /// The preferred replica of a partition is to lead it (KIP-460).
 pub(super) fn elect_preferred(
     (topic, partition): &(String, i32),
-    down_nodes: &[i32],
+    absent_nodes: &[i32],
     image: &Image,
     records: &mut Vec<MetadataRecord>,
 ) -> Result<Changed, ChangeError> {
@@ -109,17 +109,18 @@ pub(super) fn elect_preferred(
         .and_then(|it| it.leader)
         .map(|leader| leader.node);
     let preferred = assignment.and_then(|it| it.target.nodes.first().copied());
-    let Some(assignment) = assignment.filter(|_| leader != preferred) else {
-        let message = format!("{}-{number} is led by its preferred replica", topic.name);
-        return refuse(ErrorCode::ElectionNotNeeded, message);
-    };
-    if let Some(NodeId(node)) = preferred.filter(|it| down_nodes.contains(&it.0)) {
+    // This comes first, because a dead node remains the leader of a partition that has no other replica.
+    if let Some(NodeId(node)) = preferred.filter(|it| absent_nodes.contains(&it.0)) {
         let message = format!(
-            "the preferred replica of {}-{number} is down; start node {node}",
+            "node {node}, the preferred replica of {}-{number}, is down or out of service",
             topic.name
         );
         return refuse(ErrorCode::PreferredLeaderNotAvailable, message);
     }
+    let Some(assignment) = assignment.filter(|_| leader != preferred) else {
+        let message = format!("{}-{number} is led by its preferred replica", topic.name);
+        return refuse(ErrorCode::ElectionNotNeeded, message);
+    };
     if assignment.quorum.voters().first().copied() != preferred {
         let message = format!(
             "the preferred replica of {}-{number} has not caught up",

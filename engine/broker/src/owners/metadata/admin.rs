@@ -85,9 +85,12 @@ pub(super) fn check_version(core: &mut Core, version: u16) -> Result<(), ChangeE
     Ok(())
 }
 
-pub(super) fn down_nodes(core: &Core) -> Vec<i32> {
+/// The nodes that are down or out of service.
+pub(super) fn absent_nodes(core: &Core) -> Vec<i32> {
     let nodes = core.image.cluster.nodes().map(|it| it.incarnation.node.0);
-    nodes.filter(|node| !core.is_up(*node)).collect()
+    nodes
+        .filter(|node| !core.is_up(*node) || core.image.mode_of(NodeId(*node)) != NodeMode::Active)
+        .collect()
 }
 
 /// The nodes that get no new partitions, because they are down, unhealthy or out of service.

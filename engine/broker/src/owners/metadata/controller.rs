@@ -153,7 +153,8 @@ impl NodeMetadata {
             let outcome = outcome.collect();
             return self.respond(cx, origin, outcome);
         }
-        self.controller.know_down_nodes(admin::down_nodes(cx.core));
+        self.controller
+            .know_absent_nodes(admin::absent_nodes(cx.core));
         self.controller.know_unfit_nodes(admin::unhealthy_nodes(cx));
         let filling = self.balancing.as_ref().map(|it| it.nodes_without_space());
         self.controller

@@ -50,7 +50,7 @@ fn named_by(decoded: &ElectLeadersRequest<'_>) -> Vec<Place> {
     partitions
 }
 
-/// The partitions that others lead than their preferred replicas, or for an unclean election nobody.
+/// The partitions without a leader, and for a preferred election those that another replica leads.
 fn all_in_need(core: &Core, is_unclean: bool) -> Vec<Place> {
     let mut partitions = Vec::new();
     for topic in core.image.topics_by_name() {
@@ -59,11 +59,7 @@ fn all_in_need(core: &Core, is_unclean: bool) -> Vec<Place> {
             let is_led_by_another = assignment.is_some_and(|it| {
                 it.leader.map(|leader| leader.node) != it.target.nodes.first().copied()
             });
-            let is_in_need = match is_unclean {
-                true => core.leading_broker(topic, number).is_none(),
-                false => is_led_by_another,
-            };
-            if is_in_need {
+            if core.leading_broker(topic, number).is_none() || is_led_by_another && !is_unclean {
                 partitions.push((topic.name.to_string(), number as i32));
             }
         }
@@ -88,7 +84,7 @@ fn encode(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
     encode_results(results, denial, to.version, to.bytes)
 }
 
-/// The results of a request that names no partitions. As in Kafka, those that needed no election are omitted.
+/// For a request that names no partitions. As in Kafka, those that needed no election are omitted.
 fn results_of_all(core: &Core, outcome: &ChangeOutcome, is_unclean: bool) -> Vec<(Place, Outcome)> {
     let (mut results, mut failure) = (BTreeMap::new(), None);
     for result in outcome {
@@ -103,7 +99,7 @@ fn results_of_all(core: &Core, outcome: &ChangeOutcome, is_unclean: bool) -> Vec
 
     // The controller's errors do not carry their partitions, which are those that are still in need.
     if let Some(code) = failure {
-        let message = "no leader was elected; check that the replica is up and in sync";
+        let message = "no leader was elected; name this partition in an election to get the reason";
         for place in all_in_need(core, is_unclean) {
             results
                 .entry(place)
