@@ -13,6 +13,7 @@ import pytest
 
 from kit import commands, groups, kafka, machine, operations
 from kit.checks import running
+from kit.cluster import Cluster
 from kit.highwater import refused_start
 from kit.messages import call, values
 from kit.procedures import command
@@ -330,3 +331,18 @@ def test_a_restore_needs_a_super_user_and_keeps_rights(args: Namespace, path: Pa
         site.admin(*words, "--yes")
         assert [site.admin(*it) for it in lists] == before
         site.log_in("app").close()
+
+
+def test_a_node_without_the_bucket_leaves_the_lead_to_others(args: Namespace, path: Path) -> None:
+    with Cluster(args.binary, path, sets=settings(path)) as cluster:
+        command(cluster, "topic", "create", "jobs", *TIERED)
+        command(cluster, "partition", "move", "jobs", 0, "--to=3,1,2")
+        command(cluster, "produce", "jobs", "-mold")
+        wait_for(cluster, "local_start", 1)
+
+        cluster[3].stop()
+        cluster[3].sets = [it for it in cluster[3].sets if not it.startswith("tier_url")]
+        cluster.start_again([3])
+        cluster[3].line(lambda it: "unhealthy" in it and "no tier_url" in it, 30, "say why")
+        assert "waits for node 3" in command(cluster, "partition", "elect-leaders", code=1)
+        assert read(cluster) == ["old"]

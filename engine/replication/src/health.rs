@@ -29,6 +29,8 @@ pub enum HealthCondition {
     DiskStalled,
     CoreStalled,
     OutOfMemory,
+    /// The host has found this fault in its settings.
+    Misconfigured(&'static str),
 }
 
 impl HealthCondition {
@@ -36,6 +38,7 @@ impl HealthCondition {
     #[must_use]
     pub fn words(self) -> &'static str {
         match self {
+            HealthCondition::Misconfigured(why) => why,
             HealthCondition::DiskFull => "its disk is full",
             HealthCondition::DiskStalled => "its disk has not completed a write for 3 s",
             HealthCondition::CoreStalled => "one of its cores has been unresponsive for 1 s",
@@ -80,6 +83,7 @@ pub(crate) struct Health {
     /// On core 0: that of the node.
     pub condition: Option<HealthCondition>,
     is_in_maintenance: bool,
+    misconfiguration: Option<&'static str>,
 }
 
 impl Health {
@@ -134,6 +138,11 @@ impl Replicator {
         self.health.is_in_maintenance = is_in_maintenance;
     }
 
+    /// While this node lacks a setting that its partitions need, others lead where they can.
+    pub fn set_misconfiguration(&mut self, why: Option<&'static str>) {
+        self.health.misconfiguration = why;
+    }
+
     /// Why this node had better not lead. Only core 0 knows.
     #[must_use]
     pub fn condition(&self) -> Option<HealthCondition> {
@@ -178,7 +187,9 @@ impl Replicator {
             *looks = looks.saturating_add(u32::from(!is_early));
         }
         let stalled = (health.stalled_cores() > 0).then_some(HealthCondition::CoreStalled);
-        let condition = stalled.or(health.conditions().find_map(|it| it.condition));
+        let condition = stalled
+            .or(health.conditions().find_map(|it| it.condition))
+            .or(health.misconfiguration.map(HealthCondition::Misconfigured));
         if std::mem::replace(&mut health.condition, condition) != condition {
             step.effects.push_back(Effect::Health(condition));
         }

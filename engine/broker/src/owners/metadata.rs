@@ -188,6 +188,7 @@ impl Metadata {
         cx.policies.quotas.follow_metadata(cx.core, cx.out);
         cx.notify(Event::Metadata(MetadataEvent::Applied));
         follow_nodes(cx.core, cx.now);
+        super::tiering::check_settings(cx.core);
         self.changes.publish_settings(cx);
         None
     }

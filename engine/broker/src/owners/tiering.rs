@@ -255,6 +255,15 @@ impl BucketHost {
     }
 }
 
+/// Without the bucket, this node could neither upload nor serve the history of a partition that it leads.
+pub(crate) fn check_settings(core: &mut Core) {
+    let tiers = &core.image.tiers;
+    let lacks_bucket = !tiers.has_bucket && !tiers.live.is_empty();
+    if let Some(replicator) = &mut core.replicator {
+        replicator.set_misconfiguration(lacks_bucket.then_some(NO_BUCKET));
+    }
+}
+
 /// A node without a bucket fails the job, as in an outage.
 pub(crate) fn run(cx: &mut Context<'_>, job: highwater_tiering::host::Job) {
     match &cx.core.node.bucket {

@@ -60,6 +60,7 @@ impl Service for Shard {
         self.core.store.take_attached(out.disk());
         announce_offline(&mut self.core, out);
         follow_nodes(&mut self.core, now);
+        crate::owners::tiering::check_settings(&mut self.core);
         self.login(out).follow_metadata();
         self.policies.quotas.follow_metadata(&mut self.core, out);
         let (owners, mut cx) = self.split(now, out);
