@@ -59,13 +59,24 @@ fn simplify(messages: &mut [DescriptorProto], enums: &mut [EnumDescriptorProto])
     }
 }
 
+fn camel_case(name: &str) -> String {
+    let mut words = Vec::from_iter(name.split('_').map(str::to_owned));
+    for initial in words.iter_mut().skip(1).filter_map(|it| it.get_mut(..1)) {
+        initial.make_ascii_uppercase();
+    }
+    words.concat()
+}
+
 /// proto2 allows `foo_bar` beside `fooBar`, but the library rejects their equal JSON names.
 pub(super) fn separate_json_names(messages: &mut [DescriptorProto]) {
     for message in messages {
         let mut similar: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for field in &mut message.field {
-            let letters = field.name().replace('_', "").to_lowercase();
-            similar.entry(letters).or_default().push(field);
+            let json_name = field
+                .json_name
+                .clone()
+                .unwrap_or_else(|| camel_case(field.name()));
+            similar.entry(json_name).or_default().push(field);
         }
         for field in similar.into_values().filter(|it| it.len() > 1).flatten() {
             field.json_name.clone_from(&field.name);

@@ -284,6 +284,12 @@ fn similar_names_stay_apart() {
     let json = r#"{"foo_bar":1,"fooBar":2}"#;
     assert_eq!(through(&parsed("PROTOBUF", text), json).unwrap(), json);
 
+    let distinct = parsed("PROTOBUF", &text.replace("fooBar", "foobar"));
+    assert_eq!(
+        through(&distinct, r#"{"fooBar":1}"#).unwrap(),
+        r#"{"foo_bar":1}"#
+    );
+
     let union = avro(
         r#"[{"type": "record", "name": "map", "fields": [{"name": "a", "type": "int"}]},
             {"type": "map", "values": "int"}]"#,
