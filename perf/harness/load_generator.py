@@ -26,7 +26,7 @@ class LoadGenerator:
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
             text=True,
         )
-        report = finish(process, command)
+        report = finish(process, command, reports_failures=True)
         for warning in report.get("warnings", []):
             # Windows are short on purpose, so each would warn of its highest percentiles.
             if warning["kind"] != "too-few-samples":

@@ -129,7 +129,7 @@ def ended_ticks():
     return round((usage.ru_utime + usage.ru_stime) * os.sysconf("SC_CLK_TCK"))
 
 
-def finish(process, command):
+def finish(process, command, reports_failures=False):
     """Waits for a command that prints one JSON object."""
     try:
         output, errors = process.communicate(timeout=LOAD_S)
@@ -137,7 +137,7 @@ def finish(process, command):
         process.kill()
         process.communicate()
         raise CannotMeasure(f"took more than {LOAD_S} s: {' '.join(command)}") from None
-    if process.returncode != 0:
+    if process.returncode != 0 and not (reports_failures and output.strip()):
         raise CannotMeasure(f"{' '.join(command)}: {errors.strip()}")
     return json.loads(output) if output.strip() else {}
 
