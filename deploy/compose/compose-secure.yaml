@@ -11,7 +11,7 @@
 # The console is at https://localhost:9644/. secure/ca.pem is its CA, and secure/admin.kcat.conf
 # has the password.
 x-container: &container
-  image: highwater:0.3.0
+  image: highwater:0.4.0
   user: "65532:65532"
   read_only: true
   cap_drop: [ALL]

@@ -1,7 +1,7 @@
 # A cluster of three nodes; see docs/install.md.
 # Other services connect to highwater-1:9092,highwater-2:9092,highwater-3:9092.
 x-node: &node
-  image: highwater:0.3.0
+  image: highwater:0.4.0
   environment:
     HIGHWATER_CLUSTER_NAME: compose
     HIGHWATER_SEEDS: highwater-1,highwater-2,highwater-3
