@@ -1,6 +1,7 @@
 """The most CPU time that a shard uses between two entries into its ring."""
 
 import contextlib
+import os
 import time
 from collections import Counter
 from functools import partial
@@ -35,8 +36,10 @@ def cluster(args):
     """Three nodes, and a meter for the turns of all of them."""
     with turn_meter(args.binary) as meter, machine.directory("turns") as directory:
         places = loopback_places(machine.free_ports())
+        # A host may pause a guest whose CPUs are all busy, and the guest counts that as CPU time.
+        one_cpu = ("taskset", "-c", str(max(os.sched_getaffinity(0))))
         for place in places:
-            place.prefix = ("env", *map("=".join, meter.environment.items()))
+            place.prefix = (*one_cpu, "env", *map("=".join, meter.environment.items()))
         with Cluster(args.binary, directory, sets=["balancer_delay_ms=1000"], places=places) as it:
             yield it, meter
 
