@@ -18,7 +18,7 @@ from .tiering import MB, TIERED, described
 
 HELP = """\
 Measures tiered storage on a mock of S3 that limits, delays and rejects requests. It needs root.
-docs/performance.md has the method.
+docs/internals/methods.md has the method.
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 
 examples:

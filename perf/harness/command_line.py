@@ -10,7 +10,7 @@ from kit.binary import existing, target_dir
 from . import (
     bucket_links, builds, client, cluster_command, compaction, console, consume, cutover, durable,
     fairness, footprint, isolation, kerberos, many_partitions, mirrors, omission, pace,
-    page_commands, polling, queues, report, security, stock_producer, tiering, transactions,
+    page_commands, pipes, polling, queues, report, security, stock_producer, tiering, transactions,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
@@ -20,6 +20,7 @@ SUITES = {
     "cutover": (cutover, "what a mirror costs at scale, beside another build"),
     "mirrors": (mirrors, "a mirror of Apache Kafka, beside MirrorMaker 2"),
     "pace": (pace, "the precision and memory of `bench replay`"),
+    "pipes": (pipes, "JSON in `consume` and `produce`, beside kcat"),
     "queues": (queues, "a share group, beside Apache Kafka"),
     "tiering": (tiering, "uploads, reads and moves with a bucket"),
     "bucket-links": (bucket_links, "slow and throttled links to a bucket, and small objects"),
@@ -142,6 +143,8 @@ def parse(arguments):
     options = parser.parse_args(arguments)
     if options.binary and not options.no_build:
         parser.error("--binary measures what is there: give --no-build too")
+    if options.write is not None and (options.quick or options.command == "omission"):
+        parser.error("this run measures nothing to publish; leave out --write")
     if options.rounds is not None and options.rounds < 1:
         parser.error(f"--rounds is {options.rounds}; allowed is 1 or more")
     return options
@@ -162,6 +165,9 @@ def add_common(command, rounds=ROUNDS, has_json=True):
     """Options of every measurement."""
     if has_json:
         command.add_argument("--json", action="store_true", help="print one JSON object, no table")
+    command.add_argument("--write", nargs="?", const="", metavar="PART",
+                         help="put the tables into docs/internals/measurements.md, by default "
+                              "under the command's name")
     command.add_argument("--rounds", type=int, default=rounds, metavar="N",
                          help=f"rounds (default {rounds or 'what suits each part'})")
     command.add_argument("--quick", action="store_true",
@@ -253,6 +259,9 @@ def judge(bench, options):
         print(report.as_json(lines, keys))
     else:
         print(text)
+    if options.write is not None and not failures:
+        caption = page_commands.caption(bench, options, page_commands.others_share())
+        page_commands.write(options, f"{caption}\n\n{report.as_markdown(lines)}")
     return 1 if failures else 0
 
 

@@ -24,7 +24,7 @@ HELP = """\
 Measures log compaction beside Apache Kafka, each on one core with its default memory.
 
 A partition gets 10 million distinct keys with records of 100 bytes, and then every fourth key once
-more. Setting cleanup.policy=compact starts the clock. docs/performance.md has the method.
+more. Setting cleanup.policy=compact starts the clock. docs/internals/methods.md has the method.
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 
 examples:

@@ -17,7 +17,7 @@ from . import costs, recordings, replay, replay_cluster, scaling, tail, volumes
 from .bench import Bench
 from .machine import QUIET_BUSY_MAX, CannotMeasure, busy_share
 
-PAGE = ROOT / "docs/performance.md"
+PAGE = ROOT / "docs/internals/measurements.md"
 COMMANDS = {
     "replay": (replay, "recorded requests, beside Apache Kafka and NATS JetStream"),
     "replay-cluster": (replay_cluster, "recorded requests on three nodes, beside Apache Kafka"),
@@ -33,8 +33,6 @@ def add_commands(parsers: Any, add_common: Callable[..., None]) -> None:
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
         command.add_argument("--baseline", type=existing, metavar="BINARY",
                              help="another highwater to measure beside this one")
-        command.add_argument("--write", action="store_true",
-                             help="replace this command's tables in docs/performance.md")
         command.add_argument("--volumes", nargs="+", choices=volumes.NAMES, default=module.VOLUMES,
                              help=f"default: {' '.join(module.VOLUMES)}")
         if module is replay:
@@ -52,8 +50,8 @@ def add_commands(parsers: Any, add_common: Callable[..., None]) -> None:
 
 
 def caption(bench: Bench, options: argparse.Namespace, busy: float) -> str:
-    builds = (commands.output(it, "--version").strip() for it in (bench.broker, options.baseline)
-              if it)
+    binaries = (bench.broker, getattr(options, "baseline", None))
+    builds = (commands.output(it, "--version").strip() for it in binaries if it)
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     text = (f"`perf/run {options.command}` with {', and as the baseline '.join(builds)}, on "
             f"{os.cpu_count()} CPUs ({model[1] if model else platform.machine()}) and Linux "
@@ -69,9 +67,16 @@ def others_share() -> float:
     return min(busy_share() for _ in range(4))
 
 
+def write(options: argparse.Namespace, text: str) -> None:
+    """Replaces the run's part of the page, or adds it."""
+    name, page = options.write or options.command, PAGE.read_text()
+    begin, end = pages.markers(name)
+    if begin not in page:
+        page += f"\n## {name}\n\n{begin}{end}\n"
+    PAGE.write_text(pages.with_parts(page, {name: text}))
+
+
 def run(bench: Bench, options: argparse.Namespace) -> int:
-    if options.write and options.quick:
-        raise CannotMeasure("--quick measures nothing to publish; leave out it or --write")
     if options.baseline and options.command == "replay-cluster":
         raise CannotMeasure("replay-cluster measures one build; leave out --baseline")
     bench.seconds, bench.fill_bytes = (0.3, 48 << 20) if options.quick else (1.0, 1 << 30)
@@ -90,6 +95,6 @@ def run(bench: Bench, options: argparse.Namespace) -> int:
         raise CannotMeasure(checks.reason(failure)) from failure
     text = "\n\n".join(filter(None, [caption(bench, options, busy), *parts]))
     print(text)
-    if options.write:
-        PAGE.write_text(pages.with_parts(PAGE.read_text(), {options.command: text}))
+    if options.write is not None:
+        write(options, text)
     return 0

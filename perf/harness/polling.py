@@ -23,7 +23,7 @@ It also measures the steps of docs/tuning.md, for which it needs the right to lo
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 
 examples:
-  perf/run polling            three rounds: about six minutes
+  perf/run polling            three rounds: about eleven minutes
 """
 # The steps of docs/tuning.md: a name, and the broker's settings.
 STEPS = (

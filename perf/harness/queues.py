@@ -19,8 +19,8 @@ from .machine import CannotMeasure, say
 
 HELP = """\
 Measures a share group with `highwater bench`, on three nodes of Highwater and of Apache Kafka.
-docs/performance.md has the method. Missed targets do not change the exit code; it is 1 only when
-something could not be measured.
+docs/internals/methods.md has the method. Missed targets do not change the exit code; it is 1 only
+when something could not be measured.
 
 examples:
   perf/run queues                     three rounds: about five minutes

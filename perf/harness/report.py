@@ -2,6 +2,10 @@
 
 import json
 
+from kit import pages
+
+from .bench import Line
+
 KEYS = [
     "durable_p50_ratio",
     "durable_p99_ratio",
@@ -86,6 +90,11 @@ def table(lines, failures, noise, head=HEAD):
     met = sum(line.met for line in judged)
     text.append(f"{met} of {len(judged)} measured targets met")
     return "\n".join(text)
+
+
+def as_markdown(lines: list[Line]) -> str:
+    head = ["measured", "unit", "compared with", "Highwater", *HEAD[4:]]
+    return pages.table(head, (row(line) for line in lines if line.what))
 
 
 def as_json(lines, keys=KEYS):

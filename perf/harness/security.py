@@ -20,7 +20,7 @@ from .machine import say, yield_to_others
 
 HELP = """\
 Measures TLS against plaintext and against Apache Kafka, a producer beside 1,000 logins a second
-and beside a flood, and the accuracy of quotas. docs/performance.md has the method.
+and beside a flood, and the accuracy of quotas. docs/internals/methods.md has the method.
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 
 examples:

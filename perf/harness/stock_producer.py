@@ -24,7 +24,7 @@ from .processes import ended_ticks
 
 HELP = """\
 Runs Kafka's ProducerPerformance against Highwater and an Apache Kafka that does not sync, in turn:
-standalone, with TLS, and on three nodes. docs/performance.md has the method.
+standalone, with TLS, and on three nodes. docs/internals/methods.md has the method.
 The tool uses most of the CPU, so nothing has a target; see `perf/run replay` and `perf/run tail`.
 
 examples:

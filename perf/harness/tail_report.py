@@ -6,8 +6,9 @@ from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
-from kit import environments, pages
+from kit import pages
 
+from . import plots
 from .report import judged, number, spread
 from .tail_situations import SITUATIONS
 
@@ -110,14 +111,10 @@ def slow_requests_table(results: dict[Layout, Rounds]) -> str:
 
 def plot(results: dict[Layout, Rounds], path: Path) -> None:
     """One panel per layout, and in it one line from p50 to p99.9 per situation and broker."""
-    pyplot = environments.PLOTS.load("matplotlib.pyplot")
-    pyplot.switch_backend("svg")
-    # With fixed ids and no date, equal figures give equal files.
-    pyplot.rcParams.update({"svg.hashsalt": "highwater", "svg.fonttype": "none"})
     columns = len({it.nodes for it in results})
     rows = len(results) // columns
-    figure, axes = pyplot.subplots(rows, columns, figsize=(3 + 4 * columns, 1 + 3.5 * rows),
-                                   sharex=True, sharey=True, squeeze=False, layout="constrained")
+    figure, axes = plots.subplots(rows, columns, figsize=(3 + 4 * columns, 1 + 3.5 * rows),
+                                  sharex=True, sharey=True, squeeze=False)
 
     legend = {}
     for axis, (layout, rounds) in zip(axes.flat, results.items(), strict=True):
@@ -137,4 +134,4 @@ def plot(results: dict[Layout, Rounds], path: Path) -> None:
 
     figure.supxlabel("p50, p99 and p99.9 of a produce, in ms")
     figure.legend(legend.values(), legend.keys(), loc="outside upper center", ncols=len(legend))
-    figure.savefig(path, metadata={"Date": None}, bbox_inches="tight")
+    plots.save(figure, path)

@@ -20,7 +20,7 @@ from .machine import say
 
 HELP = """\
 Measures tiered storage on SeaweedFS, which runs on this machine and keeps its data in /dev/shm.
-It needs root, micromamba and 8 GB of memory. docs/performance.md has the method.
+It needs root, micromamba and 8 GB of memory. docs/internals/methods.md has the method.
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 
 examples:

@@ -24,7 +24,7 @@ from .machine import CannotMeasure, say
 
 HELP = """\
 Measures transactions of one record with the Java producer, on three nodes of Highwater and of
-Apache Kafka, and a member that joins a large group. docs/performance.md has the method.
+Apache Kafka, and a member that joins a large group. docs/internals/methods.md has the method.
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 
 examples:

@@ -71,7 +71,7 @@ TESTS = Environment(
 BROWSER = Environment("browser", "browser", "playwright==1.66.1")
 # The schema of Compose files.
 COMPOSE = Environment("compose", "compose", "check-jsonschema==0.40.0")
-# For perf/plot; 3.10 is the last that runs on Python 3.10.
+# For the plots of perf/; 3.10 is the last that runs on Python 3.10.
 PLOTS = Environment("plots", "plots", "matplotlib==3.10.8")
 # What `scripts/python-checks` lints with.
 RUFF = Environment("ruff", "ruff", "ruff==0.17.7")

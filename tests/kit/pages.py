@@ -26,10 +26,14 @@ def rows(text: str) -> list[list[str]]:
     return [[it.strip() for it in line.split("|")[1:-1]] for line in found[0].splitlines()[2:]]
 
 
+def markers(name: str) -> tuple[str, str]:
+    return f"<!-- begin generated: {name} -->", f"<!-- end generated: {name} -->"
+
+
 def with_parts(page: str, parts: Mapping[str, str]) -> str:
     """Returns the page with the text between the markers of each named part replaced."""
     for name, text in parts.items():
-        begin, end = f"<!-- begin generated: {name} -->", f"<!-- end generated: {name} -->"
+        begin, end = markers(name)
         before, _, rest = page.partition(begin)
         _, found, after = rest.partition(end)
         if not found:
