@@ -9,7 +9,7 @@ import time
 import pytest
 
 from kit import machine, messages
-from kit.cluster import Cluster, loopback_places
+from kit.cluster import Cluster
 from tail import many_topics
 from tail.crowded_node import NUMBERS, version_of
 from tail.turn_meter import MARKS, check, turn_meter
@@ -94,11 +94,8 @@ def call(connection, api, team):
 @pytest.fixture(scope="module")
 def cluster(args):
     with turn_meter(args.binary) as meter, machine.directory("turns") as directory:
-        places = loopback_places(machine.free_ports())
-        for place in places:
-            place.prefix = ("env", *map("=".join, meter.environment.items()))
         with (
-            Cluster(args.binary, directory, sets=SETTINGS, places=places) as nodes,
+            Cluster(args.binary, directory, sets=SETTINGS, places=meter.places()) as nodes,
             nodes[1].connect() as connection,
         ):
             assert many_topics.create(connection, TEAM_SIZE) == TOPICS

@@ -1,7 +1,6 @@
 """The most CPU time that a shard uses between two entries into its ring."""
 
 import contextlib
-import os
 import time
 from collections import Counter
 from functools import partial
@@ -10,7 +9,7 @@ import pytest
 
 from kit import commands, machine, messages, operations
 from kit.checks import running
-from kit.cluster import Cluster, loopback_places
+from kit.cluster import Cluster
 from kit.procedures import wait_until_whole
 from tail import many_topics
 from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, check, turn_meter
@@ -35,11 +34,7 @@ def node(args):
 def cluster(args):
     """Three nodes, and a meter for the turns of all of them."""
     with turn_meter(args.binary) as meter, machine.directory("turns") as directory:
-        places = loopback_places(machine.free_ports())
-        # A host may pause a guest whose CPUs are all busy, and the guest counts that as CPU time.
-        one_cpu = ("taskset", "-c", str(max(os.sched_getaffinity(0))))
-        for place in places:
-            place.prefix = (*one_cpu, "env", *map("=".join, meter.environment.items()))
+        places = meter.places()
         with Cluster(args.binary, directory, sets=["balancer_delay_ms=1000"], places=places) as it:
             yield it, meter
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from kit import commands, kafka, machine
+from kit.cluster import Place, loopback_places
 from kit.highwater import Highwater
 from suite import needs
 
@@ -23,6 +24,15 @@ class TurnMeter:
     # For the brokers to watch.
     environment: dict[str, str]
     longest_ns: ctypes.c_int64
+
+    def places(self) -> list[Place]:
+        """For three nodes that this meter watches."""
+        # A host may pause a guest whose CPUs are all busy, and the guest counts that as CPU time.
+        one_cpu = ("taskset", "-c", str(max(os.sched_getaffinity(0))))
+        places: list[Place] = loopback_places(machine.free_ports())
+        for place in places:
+            place.prefix = (*one_cpu, "env", *map("=".join, self.environment.items()))
+        return places
 
     def longest_ms(self, broker: Highwater, action: Callable[[int], object]) -> float:
         """Interrupts and other guests only add time, so the best attempt counts."""
