@@ -155,7 +155,9 @@ async fn change(
         entity: entity.entity()?,
         values,
     };
-    warn_of_absent(&client, &call).await?;
+    if call.values.iter().any(|(_, value)| value.is_none()) {
+        warn_of_absent(&client, &call).await?;
+    }
     client.call(Target::Any, &call).await?;
     list(&client, Some(&call.entity), &[])
         .await?
