@@ -1,7 +1,6 @@
 """`perf/run client`: the Rust client beside librdkafka, against one broker."""
 
 import json
-import resource
 import sys
 from argparse import Namespace
 from typing import Any
@@ -12,7 +11,7 @@ from kit.packages import CACHE
 
 from .bench import Bench, Line, at_most, median
 from .load_generator import FETCH, PRODUCE, series_of
-from .processes import pinned
+from .processes import children_cpu_s, pinned
 
 HELP = """\
 Measures the CPU time and the latency of the Rust client and of librdkafka, in turn on one core.
@@ -38,9 +37,9 @@ def build_loads() -> None:
 
 def run(bench: Bench, *words: object) -> tuple[Any, float]:
     """What a program prints, and its CPU time in microseconds."""
-    before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    before = children_cpu_s()
     text = commands.output(*words, preexec_fn=pinned({bench.cores.client}))
-    return json.loads(text), (sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before) * 1e6
+    return json.loads(text), (children_cpu_s() - before) * 1e6
 
 
 def pair(bench: Bench, address: str, topic: str, load: tuple[int, ...]) -> list[tuple[Any, float]]:

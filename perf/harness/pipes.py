@@ -1,6 +1,5 @@
 """`perf/run pipes`: what JSON costs in `consume` and `produce`, beside kcat."""
 
-import resource
 import subprocess
 from argparse import Namespace
 from collections import defaultdict
@@ -10,7 +9,7 @@ from kit import commands, packages
 
 from .bench import Bench, Line, at_least, median
 from .machine import CannotMeasure
-from .processes import pinned
+from .processes import children_cpu_s, pinned
 
 HELP = """\
 Prints a million trades of about 100 bytes with `consume --json` and with `kcat -J`, and counts the
@@ -24,10 +23,10 @@ KEYS = ["consume_json_ratio", "produce_json_ratio"]
 
 
 def cpu_seconds(bench: Bench, words: list[str], output: Path) -> float:
-    before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    before = children_cpu_s()
     with output.open("w") as file:
         subprocess.run(words, stdout=file, check=True, preexec_fn=pinned({bench.cores.client}))
-    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
+    return children_cpu_s() - before
 
 
 def measure(bench: Bench, options: Namespace) -> list[Line]:

@@ -19,6 +19,7 @@ HELP = """\
 Measures records of 1 KiB through the polling client. The server spins on one core, and the client
 on another. Against a server that only responds, its peer is librdkafka with linger.ms=0. With a
 sync per write, client and broker are compared with Aeron Archive, which uses shared memory.
+In the search for the highest rate, both clients sleep for 0.4 ms between polls.
 It also measures the steps of docs/tuning.md, for which it needs the right to lock memory.
 Missed targets do not change the exit code; it is 1 only when something could not be measured.
 

@@ -125,8 +125,12 @@ class Holder:
 
 def ended_ticks():
     """CPU time of all our children that have ended, in clock ticks."""
-    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return round((usage.ru_utime + usage.ru_stime) * os.sysconf("SC_CLK_TCK"))
+    return round(children_cpu_s() * os.sysconf("SC_CLK_TCK"))
+
+
+def children_cpu_s() -> float:
+    """The CPU time of the child processes that have ended."""
+    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
 
 
 def finish(process, command, reports_failures=False):
