@@ -33,14 +33,14 @@ pub(super) const RULES: &[Rule] = &[
         "Records stay on the disk, and older ones may be unreadable. `highwater topic describe` or the \
          node's log has the reason.",
         |it| {
-            let cause = "It cannot use its bucket.";
             if let Some(core) = it.now.cores.iter().find(|core| core.tier.catalog_fails) {
                 // A topic without new records makes no request that could fail, but cannot be read either.
                 return Some(Finding {
                     topics: some_names(core.tier.cut_off_topics.iter().map(String::as_str)),
-                    ..when(true, cause)?
+                    ..when(true, "It cannot use its bucket.")?
                 });
             }
+            let cause = "It cannot read or write some objects of its bucket.";
             let named = it.of_topics(cause, |topic| topic.tier_failing > 0);
             named.or(when(it.sum(|core| core.tier.failing_partitions) > 0, cause))
         },
