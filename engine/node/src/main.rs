@@ -400,7 +400,8 @@ mod tests {
             for after in text.split(" --").skip(1) {
                 let is_part = |letter: &char| letter.is_ascii_alphanumeric() || *letter == '-';
                 let option: String = after.chars().take_while(is_part).collect();
-                let known = option.is_empty() || options.contains(&option);
+                // Dashes alone are a separator, or the rule of a table.
+                let known = option.chars().all(|it| it == '-') || options.contains(&option);
                 assert!(known, "{} names --{option}", file.display());
                 named += 1;
             }
