@@ -153,6 +153,12 @@ impl Controller {
         None
     }
 
+    /// Whether no change is in flight or waits.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.in_flight.is_none() && self.queue.is_empty()
+    }
+
     /// The next thing to do. Call until it returns `Idle`.
     pub fn step(&mut self, image: &Image) -> Step {
         if self.in_flight.is_some() {

@@ -16,11 +16,13 @@ use highwater_meta::{Controller, METADATA_LEADER, MetadataRecord};
 use highwater_store::AppendError;
 
 use super::admin;
+use super::backlog::may_lag;
 use super::forwarding::{Forwarding, OUTCOME_UNKNOWN, respond};
 use super::log::{MetadataLog, RETRY_MS};
-use super::proposal::{Proposal, is_wide};
+use super::proposal::{Proposal, has_many_entries, is_wide};
 use super::snapshots::Snapshots;
 use crate::base::log_facts::Tenant;
+use crate::base::message::Message;
 use crate::base::quarantine::Entry;
 use crate::base::shutdown::Stop;
 use crate::core::Core;
@@ -51,6 +53,8 @@ pub struct NodeMetadata {
     in_flight: Option<(Offset, Option<u64>)>,
     /// The change in flight, while it is on its way to the log.
     proposal: Option<Proposal>,
+    /// A wide change has arrived, and decisions wait for a [`Message::ProposalSlice`].
+    defers_decisions: bool,
     /// Records that no client waits for: registrations, elections and restored topics.
     queued: VecDeque<MetadataRecord>,
     retry_at_ns: Option<u64>,
@@ -85,6 +89,7 @@ impl NodeMetadata {
             publisher: Publisher::default(),
             in_flight: None,
             proposal: None,
+            defers_decisions: false,
             queued: VecDeque::new(),
             retry_at_ns: None,
             takeover: Vec::new(),
@@ -165,6 +170,12 @@ impl NodeMetadata {
             && !cx.core.image.cluster.has_replicas(NodeId(broker))
         {
             cx.replicate(|replicator, _| replicator.release(NodeId(broker)));
+        }
+
+        // Behind other changes it waits anyway, and a stream of wide ones must not hold those up.
+        if self.controller.is_idle() && has_many_entries(cx.core, &change) {
+            self.defers_decisions = true;
+            cx.out.continue_later(cx.core.id, Message::ProposalSlice);
         }
         if let Some((origin, outcome)) = self.controller.submit(origin, change) {
             self.respond(cx, origin, outcome);
@@ -259,6 +270,9 @@ impl NodeMetadata {
             for entry in self.restored.extract_if(.., |_| queued.is_ok()) {
                 cx.core.store.discard(entry.path(), cx.out.disk());
             }
+            if self.defers_decisions && may_lag(cx.core) {
+                break;
+            }
             match self.controller.step(&cx.core.image) {
                 Step::Idle => break,
                 Step::Answer(origin, outcome) => self.respond(cx, origin, outcome),
@@ -287,8 +301,9 @@ impl NodeMetadata {
         }
     }
 
-    /// The proposal may take its next step at the end of this turn.
+    /// A wide change may take its next step at the end of this turn.
     pub(crate) fn resume_proposal(&mut self) {
+        self.defers_decisions = false;
         if let Some(proposal) = &mut self.proposal {
             proposal.is_due = true;
         }

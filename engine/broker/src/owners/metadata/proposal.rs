@@ -1,12 +1,12 @@
-//! A change that places many partitions is decided, encoded and appended in separate turns.
+//! A wide change is received, decided, encoded and appended in separate turns.
 //!
 //! The controller appends nothing else meanwhile, so the decision still fits the image.
 
 use highwater_base::Offset;
-use highwater_meta::MetadataRecord;
 use highwater_meta::record::BatchEncoder;
+use highwater_meta::{Change, MetadataRecord};
 
-use super::backlog::{may_lag, slice_partitions};
+use super::backlog::{may_lag, slice_partitions, slice_records};
 use crate::base::message::Message;
 use crate::core::Core;
 use crate::parts::context::Context;
@@ -22,6 +22,11 @@ pub(super) struct Proposal {
     pub is_due: bool,
 }
 
+/// Whether this change should be decided in a later turn than the one that has decoded it.
+pub(super) fn has_many_entries(core: &Core, change: &Change) -> bool {
+    change.entries() > slice_records(core) && may_lag(core)
+}
+
 /// Whether these records should take several turns.
 pub(super) fn is_wide(core: &Core, records: &[MetadataRecord]) -> bool {
     let mut placed = 0;
@@ -30,7 +35,7 @@ pub(super) fn is_wide(core: &Core, records: &[MetadataRecord]) -> bool {
             placed += partitions.len();
         }
     }
-    placed > slice_partitions(core) && may_lag(core)
+    (placed > slice_partitions(core) || records.len() > slice_records(core)) && may_lag(core)
 }
 
 impl Proposal {
