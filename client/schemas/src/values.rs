@@ -126,7 +126,7 @@ pub(crate) fn items_of(json: &str) -> Result<Vec<&RawValue>, String> {
 pub(crate) fn validated(json: &str) -> Result<&str, String> {
     serde_json::from_str(json)
         .map(RawValue::get)
-        .map_err(|why| format!("it is no JSON: {why}"))
+        .map_err(|why| format!("it is not valid JSON: {why}"))
 }
 
 struct Distinct;

@@ -69,6 +69,10 @@ impl Arguments {
         given
             .or(default.filter(|_| value.is_null()))
             .ok_or_else(|| {
+                let value = match value.is_null() {
+                    true => "missing".to_owned(),
+                    false => value.to_string(),
+                };
                 Failure::invalid(format!(
                     "{name} is {value}; allowed is a whole number from 0 to {max}"
                 ))

@@ -95,7 +95,10 @@ impl<'a> Totals<'a> {
             entries.push(records(Weight::Pending, text).unknown());
         }
         if self.lag > 0 && !mutant("X34") {
-            let mut text = format!("the copy lacks the last {} offsets", self.lag);
+            let mut text = match self.lag {
+                1 => "the copy lacks the last offset".to_owned(),
+                lag => format!("the copy lacks the last {lag} offsets"),
+            };
             if self.behind_transactions > 0 {
                 text += &format!(
                     ", {} of them in or behind an open transaction",

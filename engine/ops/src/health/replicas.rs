@@ -37,7 +37,7 @@ pub(super) const RULES: &[Rule] = &[
     rule(
         "node-unfit",
         Warning,
-        "Other nodes lead in its place. Check its disk and its processors.",
+        "Other nodes lead in its place. Check its disk, processors, memory and settings.",
         |it| when(true, format!("It is unhealthy: {}.", it.cluster.ailment?)),
     ),
     rule(
