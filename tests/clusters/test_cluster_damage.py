@@ -75,8 +75,11 @@ def check_equal(cluster):
     assert topic[0] == topic[1] == topic[2], "replicas are equal"
 
 
-def test_a_node_whose_files_were_damaged_while_it_was_stopped(args, directory):
-    with Cluster(args.binary, Path(directory), sets=SETTINGS) as cluster:
+@pytest.mark.parametrize("source", ["replicas", "journal"])
+def test_a_node_whose_files_were_damaged_while_it_was_stopped(args, directory, source):
+    # A journal of the default size still has most of the records.
+    journal = [f"journal_bytes={SEGMENT_BYTES}"] if source == "replicas" else []
+    with Cluster(args.binary, Path(directory), sets=[*SETTINGS, *journal]) as cluster:
         begin(cluster)
         with NumberedLines(cluster, TOPIC, DIGITS) as load:
             until(lambda: len(segments(cluster, 2)) > 8, "there are full segments")
@@ -93,7 +96,8 @@ def test_a_node_whose_files_were_damaged_while_it_was_stopped(args, directory):
             cluster.start_again([2])
             scrub(cluster, 2)
         check_records(cluster, load)
-        assert metric(cluster, 2, "repaired_batches_total") > 3
+        is_replayed = source == "journal" and "repaired from the journal" in "".join(cluster[2].log)
+        assert is_replayed or metric(cluster, 2, "repaired_batches_total") > 3
         check_equal(cluster)
 
 
@@ -173,6 +177,13 @@ def test_a_replica_with_other_records_is_rebuilt_though_its_checksums_are_right(
         until(lambda: total("equal"), "replicas have compared their logs")
         cluster[1].line(lambda it: "is copied again" in it, 60, "rebuild its replica")
         assert "HighwaterReplicasDiffer" in cluster.said(200)
+
+        # Consumers may have read the wrong record, so the nodes report it until they restart.
+        for node in (2, 3):
+            if metric(cluster, node, "digests_different_total"):
+                until(lambda: "ReplicasDiffer" in str(status(cluster)), "the status reports it")
+                cluster[node].stop()
+                cluster.start_again([node])
         wait_until_whole(cluster)
         assert list(cluster.data_dirs[0].glob("quarantine/*-corrupt-*")), "its files are kept"
         check_equal(cluster)
