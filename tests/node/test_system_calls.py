@@ -21,7 +21,7 @@ from suite import needs
 
 pytestmark = [pytest.mark.full, pytest.mark.needs(needs.Package("strace", "strace"), needs.RING)]
 
-TOPIC = "orders"
+TOPIC, TICKS = "orders", "ticks"
 PARTITIONS = 2
 BATCHES = 64
 VALUE = b"v" * 60_000
@@ -74,9 +74,11 @@ def traced(broker, calls):
                 ))
 
 
-def produce_all(broker, partition):
+def produce_all(broker, partition, has_ticks=False):
     with broker.connect() as connection:
         for number in range(BATCHES):
+            if has_ticks:
+                assert kafka.produce(connection, TICKS, record_batch([b"tick"]))[0] == 0
             found = kafka.produce(connection, TOPIC, record_batch([VALUE]), partition)
             assert found == (0, number), found
 
@@ -172,13 +174,16 @@ def make_and_fill_a_topic(broker):
 
 
 def check_data_paths(args, data_dir):
-    with Highwater(args.binary, data_dir, cores=PARTITIONS) as broker:
+    # With a larger journal the segments would be written only after the trace.
+    with Highwater(args.binary, data_dir, cores=PARTITIONS, sets=["journal_bytes=1MiB"]) as broker:
         with broker.connect() as connection:
             kafka.create_topic(connection, TOPIC, PARTITIONS)
+            kafka.create_topic(connection, TICKS, 1)
         calls = []
         with traced(broker, calls):
+            # Without small records beside it, bulk goes through the ring, which strace cannot see.
             for partition in range(PARTITIONS):
-                produce_all(broker, partition)
+                produce_all(broker, partition, has_ticks=True)
         cores = check_appends(calls)
 
     with Highwater(args.binary, data_dir, cores=PARTITIONS) as broker:
