@@ -131,7 +131,10 @@ def test_a_blocked_replacement_does_not_stop_healing(args, directory):
         cluster.lose_disk(3)
         cluster.begin(3).logs("only copy")
         until(lambda: all(3 not in it for it in replicas(cluster, "t")), "t leaves node 3", 60)
-        assert cluster.json("cluster", "status")["healing"]["partitions_left"] == 1
+
+        # The controller counts them in its next survey.
+        until(lambda: cluster.json("cluster", "status")["healing"]["partitions_left"] == 1,
+              "only the single replica is left")
 
 
 def test_a_move_to_a_lost_node_waits_for_it(args, directory):

@@ -72,7 +72,9 @@ def client(address: str) -> dict[str, Any]:
 def consumer(address: str, group: str, level: str = "read_committed") -> contextlib.closing[Any]:
     return contextlib.closing(Consumer(client(address) | {
         "group.id": group, "enable.auto.commit": False, "isolation.level": level,
-        "auto.offset.reset": "earliest", "enable.partition.eof": True, "fetch.wait.max.ms": 200,
+        "auto.offset.reset": "earliest", "enable.partition.eof": True,
+        # Only an empty fetch reports the end, and a running job leaves no long pause for one.
+        "fetch.wait.max.ms": 5 if group == "audit" else 200,
     }))
 
 
