@@ -69,6 +69,8 @@ def waiting_consumer(rig: Rig, shards: int) -> list[Counts]:
     return counted(cost_paths.waiting_consumer, rig, shards, 2)
 
 
+# These counts, and the copies of followers below, vary on a busy machine.
+@pytest.mark.alone
 def test_a_small_produce(rig: Rig) -> None:
     at_most("1 KiB", small_produce(rig), allocations=0.1, sleeps=8, copies=9)
 
@@ -85,6 +87,7 @@ def test_large_batches_are_received_in_place(rig: Rig) -> None:
     at_most("124 KiB, TLS", counted(cost_paths.large_produce, rig, 1, True), copies=3)
 
 
+@pytest.mark.alone
 def test_followers_receive_large_batches_in_place(rig: Rig) -> None:
     require_volume(rig)
     assert rig.volume
