@@ -45,7 +45,8 @@ pub enum ShareCommand {
     Describe,
     /// Starts partitions at these offsets. It creates the group, which has to be empty.
     Reset(BTreeMap<Address, i64>, Origin),
-    /// Removes and returns the states of these topics. The group has to be empty.
+    /// Removes the states of these topics. The group has to be empty. The result names each topic in which
+    /// the group had started, by its partition 0.
     Delete(BTreeSet<TopicId>),
 }
 
@@ -57,6 +58,11 @@ pub(super) fn key_of(kind: i16, group: &str, (topic, number): Address) -> Vec<u8
         group,
         &format!("{:032x}:{number}", u128::from_be_bytes(topic.0)),
     )
+}
+
+/// What [`key_of`] has put before the partition's number.
+fn without_number(key: &[u8]) -> Option<&[u8]> {
+    Some(&key[..key.iter().rposition(|byte| *byte == b':')?])
 }
 
 /// The partition whose [`DeliveryState`] a record with this key holds.
@@ -307,7 +313,7 @@ impl Group {
         Ok(())
     }
 
-    /// Returns the partitions that had a state, or were about to get one.
+    /// Returns the topics that had a state, or were about to get one.
     fn delete_states(
         &self,
         topics: &Topics,
@@ -318,21 +324,24 @@ impl Group {
             self.forget_name(batch, name);
         }
 
-        let mut later = self.later_partitions(topics);
-        later.retain(|(topic, _)| ids.contains(topic));
-        let mut deleted =
-            ShareStates::from_iter(later.into_iter().map(|it| (it, DeliveryState::default())));
-        for (key, slot) in &self.consumer_records {
-            if let Some(partition) = partition_of(key)
-                && ids.contains(&partition.0)
-                && slot.latest().is_some()
+        let mut started = &self.appeared_topics(topics) & ids;
+        let stored = (self.consumer_records.iter()).filter(|(_, slot)| slot.latest().is_some());
+        let keys = Vec::from_iter(stored.map(|(key, _)| key));
+        // Parsing every key would take a third of the turn.
+        for of_topic in keys.chunk_by(|left, right| without_number(left) == without_number(right)) {
+            if let Some((topic, _)) = partition_of(of_topic[0])
+                && ids.contains(&topic)
             {
-                batch.consumer(&self.id, key, None);
-                deleted.insert(partition, DeliveryState::default());
+                started.insert(topic);
+                for key in of_topic {
+                    batch.consumer(&self.id, key, None);
+                }
             }
         }
         self.forget_removed(batch, |(topic, _)| ids.contains(&topic));
-        deleted
+
+        let entry = |topic| ((topic, 0), DeliveryState::default());
+        started.into_iter().map(entry).collect()
     }
 
     fn reset_states(

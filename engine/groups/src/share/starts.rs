@@ -62,7 +62,7 @@ impl Group {
     }
 
     /// The topics that have appeared under a subscription, and have no state yet.
-    fn appeared_topics(&self, topics: &Topics) -> BTreeSet<TopicId> {
+    pub(super) fn appeared_topics(&self, topics: &Topics) -> BTreeSet<TopicId> {
         let names = self
             .consumers()
             .into_iter()

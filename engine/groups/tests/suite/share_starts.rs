@@ -157,8 +157,29 @@ fn the_offsets_of_a_topic_can_be_deleted_as_soon_as_it_has_appeared() {
     let mut world = idle_without_topic();
     set_partitions(&mut world, 2);
     let deleted = ask(&mut world, ShareCommand::Delete([TOPIC].into())).unwrap();
-    assert_eq!(deleted.len(), 2);
+    assert_eq!(Vec::from_iter(deleted.into_keys()), [(TOPIC, 0)]);
     assert!(described(&mut world).is_empty());
+}
+
+#[test]
+fn a_deletion_removes_all_states_of_its_topic_and_no_others() {
+    let mut world = World::new(config());
+    let all_of = |topic| (0..120).map(move |number| (topic, number));
+    let offsets = all_of(TOPIC).chain(all_of(FORMER_TOPIC)).map(|it| (it, 5));
+    ask(
+        &mut world,
+        ShareCommand::Reset(offsets.collect(), Origin::Plain),
+    )
+    .unwrap();
+
+    let unused = TopicId([3; 16]);
+    let deleted = ask(&mut world, ShareCommand::Delete([TOPIC, unused].into())).unwrap();
+    assert_eq!(Vec::from_iter(deleted.into_keys()), [(TOPIC, 0)]);
+    let left = ask(&mut world, ShareCommand::Describe).unwrap();
+    assert_eq!(
+        Vec::from_iter(left.into_keys()),
+        Vec::from_iter(all_of(FORMER_TOPIC))
+    );
 }
 
 #[test]
