@@ -5,15 +5,17 @@
 
 pub(crate) mod history;
 mod schedule;
+mod transfers;
 mod unclean;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, NodeId};
 use highwater_consensus::{Assignment, Fenced, Incarnation, Partition, Proposal};
 
 use self::schedule::Schedule;
+use self::transfers::Transfers;
 pub use self::unclean::Recovery;
 use crate::cluster::{Change, Cluster};
 use crate::election::{Election, ElectionInDoubt};
@@ -46,8 +48,7 @@ pub struct Controller {
     fences: BTreeMap<NodeId, Vec<Fence>>,
     /// Changes of voters that were written and not applied yet: the epoch and version that they rest on.
     changes: BTreeMap<Partition, (Epoch, u32)>,
-    /// Partitions whose leaders hand over to the preferred replicas.
-    transferred: BTreeSet<Partition>,
+    transfers: Transfers,
     rebalance_at_ns: u64,
     schedule: Schedule,
     history: std::collections::VecDeque<history::Ended>,
@@ -68,7 +69,7 @@ impl Controller {
             elections: BTreeMap::new(),
             fences: BTreeMap::new(),
             changes: BTreeMap::new(),
-            transferred: BTreeSet::new(),
+            transfers: Transfers::default(),
             rebalance_at_ns: now_ns + timing.rebalance_ns,
             schedule: Schedule::default(),
             history: Default::default(),
@@ -155,7 +156,9 @@ impl Controller {
             false => (assignment.quorum.election_size(), self.timing.retry_ns),
         };
         // The preferred one has everything, and must not be too late: others could do without it.
-        let are_few = self.transferred.remove(&partition);
+        let transfer = self.transfers.take(partition);
+        let are_few = transfer.is_some();
+        election.transfer_attempt = transfer.or(election.transfer_attempt);
         // Those that are able may not be enough, for what they have lost.
         let is_late = now_ns >= since_ns + self.timing.retry_ns_max || election.is_in_doubt();
         let asked = match able.len() >= enough && !is_late {
@@ -416,7 +419,11 @@ impl Controller {
                 let election = self.elections.get(&partition);
                 let abandoned = election.and_then(|it| it.abandoned);
                 if election.is_some_and(|it| it.epoch() <= *epoch) {
+                    let attempt = election.and_then(|it| it.transfer_attempt);
                     self.end_election(now_ns, partition);
+                    if let Some(attempt) = attempt {
+                        self.end_transfer(now_ns, cluster, (partition, *epoch), attempt);
+                    }
                 }
                 if let Some(epochs) = abandoned {
                     self.abandoned(now_ns, cluster, partition, epochs);
@@ -424,7 +431,7 @@ impl Controller {
                 self.ensure_leader_after_election(now_ns, cluster, partition);
             }
             (_, Some(Change::TransferRequested(partition))) => {
-                self.transferred.insert(partition);
+                self.transfers.begin(partition);
             }
             (_, Some(Change::Reassigned(partition))) => {
                 self.changes.remove(&partition);

@@ -445,6 +445,54 @@ fn whoever_hands_over_is_followed_by_the_preferred_replica() {
     assert_eq!(assignment.leader, Some(nodes.incarnation(0)));
 }
 
+/// Asks for a transfer from node 1 to node 0, which responds too late in the first `misses` elections.
+/// Returns the number of transfers and the last leader.
+fn transfer_to_a_slow_replica(misses: usize) -> (usize, NodeId) {
+    let mut nodes = Nodes::new();
+    let (partition, epoch) = (partition(0), Epoch(2));
+    let leader = nodes.incarnation(1);
+    nodes.apply(&Record::Elect {
+        partition,
+        epoch,
+        leader,
+        counted: vec![leader, nodes.incarnation(2)],
+        version: 0,
+    });
+    nodes.unwritten = Some(vec![Record::TransferLeadership { partition, epoch }]);
+
+    let mut transfers = 0;
+    for _ in 0..400 {
+        for record in nodes.unwritten.replace(Vec::new()).expect("it is set") {
+            nodes.apply(&record);
+            if let Record::TransferLeadership { epoch, .. } = record {
+                transfers += 1;
+                nodes.report(Report::Abandoned {
+                    partition,
+                    epoch,
+                    promised: epoch,
+                });
+            }
+        }
+
+        nodes.now_ns += 50_000_000;
+        (0..3).for_each(|node| nodes.beat(node, true));
+        nodes.tick();
+        if transfers <= misses {
+            nodes.fences.remove(&NodeId(0));
+        }
+        nodes.answer(&[2, 1, 0]);
+    }
+    let leader = nodes.cluster.partition(partition).expect("exists").leader;
+    (transfers, leader.expect("one is elected").node)
+}
+
+#[test]
+fn a_transfer_that_another_replica_wins_is_repeated_three_times() {
+    assert_eq!(transfer_to_a_slow_replica(0), (1, NodeId(0)));
+    assert_eq!(transfer_to_a_slow_replica(2), (3, NodeId(0)));
+    assert_eq!(transfer_to_a_slow_replica(usize::MAX), (4, NodeId(1)));
+}
+
 #[test]
 fn preferred_replicas_lead_again_after_a_while() {
     let mut nodes = Nodes::new();

@@ -51,7 +51,7 @@ impl Controller {
             Some(it) if !self.reaches_quorum(it.node, assignment) => {
                 "the leader could not reach a quorum"
             }
-            Some(_) if self.transferred.contains(&partition) => "the preferred replica took over",
+            Some(_) if self.transfers.has(partition) => "the preferred replica took over",
             Some(_) => "the leader resigned",
         };
         Origin {

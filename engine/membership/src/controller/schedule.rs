@@ -172,6 +172,7 @@ impl Controller {
             false => self.check_all(now_ns, cluster),
         }
         self.retry_elections(now_ns, cluster, out);
+        self.repeat_transfers(now_ns, cluster, out);
         if now_ns >= self.rebalance_at_ns {
             self.rebalance(now_ns, cluster, out);
         }
@@ -186,6 +187,7 @@ impl Controller {
             self.schedule.retries.peek().map(|it| it.0.0),
             self.schedule.scan.map(|it| it.1),
             self.leases.deadline_ns(),
+            self.transfers.deadline_ns(),
             Some(self.rebalance_at_ns),
         ];
         earliest(deadlines)
