@@ -95,8 +95,14 @@ impl Condition {
     #[must_use]
     pub fn text(&self) -> String {
         let nodes = Vec::from_iter(self.nodes.iter().map(i32::to_string));
+        // A cause speaks of one node.
+        let noun = if nodes.len() > 1 {
+            "Each of node"
+        } else {
+            "Node"
+        };
         let parts = [
-            list("Node", &nodes, " ", ":"),
+            list(noun, &nodes, " ", ":"),
             self.cause.clone(),
             list("Topic", &self.topics, ": ", "."),
             list("Group", &self.groups, ": ", "."),

@@ -120,7 +120,7 @@ mod tests {
         verdict.add_node(1, [about("a")]);
         assert_eq!(
             texts(&verdict),
-            ["Nodes 1, 3: Uploads fail. Topics: a, b. Check the bucket."]
+            ["Each of nodes 1, 3: Uploads fail. Topics: a, b. Check the bucket."]
         );
         assert_eq!(["a", "c"].map(|it| verdict.faults_of(it).count()), [1, 0]);
     }

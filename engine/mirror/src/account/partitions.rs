@@ -99,7 +99,9 @@ impl<'a> Totals<'a> {
                 1 => "the copy lacks the last offset".to_owned(),
                 lag => format!("the copy lacks the last {lag} offsets"),
             };
-            if self.behind_transactions > 0 {
+            if self.behind_transactions > 0 && self.lag == 1 {
+                text += ", which is in or behind an open transaction";
+            } else if self.behind_transactions > 0 {
                 text += &format!(
                     ", {} of them in or behind an open transaction",
                     self.behind_transactions

@@ -93,7 +93,7 @@ pub(super) const RULES: &[Rule] = &[
             let differ = it.sum(|core| core.scrub.digests_different) > 0;
             when(
                 differ,
-                "It has committed records that differ from the leader's.",
+                "Since its start, it has found committed records that differ from the leader's.",
             )
         },
     ),

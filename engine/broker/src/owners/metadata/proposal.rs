@@ -1,6 +1,6 @@
 //! A wide change is received, decided, encoded and appended in separate turns.
 //!
-//! The controller appends nothing else meanwhile, so the decision still fits the image.
+//! From the decision on, the controller appends nothing else, so the decision still fits the image.
 
 use highwater_base::Offset;
 use highwater_meta::record::BatchEncoder;
