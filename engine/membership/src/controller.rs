@@ -157,13 +157,12 @@ impl Controller {
         };
         // The preferred one has everything, and must not be too late: others could do without it.
         let transfer = self.transfers.take(partition);
-        let are_few = transfer.is_some();
         election.transfer_attempt = transfer.or(election.transfer_attempt);
         // Those that are able may not be enough, for what they have lost.
         let is_late = now_ns >= since_ns + self.timing.retry_ns_max || election.is_in_doubt();
         let asked = match able.len() >= enough && !is_late {
             _ if election.is_last_resort => assignment.replicas().filter(is_up).collect(),
-            true if are_few => able[..enough].to_vec(),
+            true if transfer.is_some() => able[..enough].to_vec(),
             true => able,
             // Who is there and not able to lead well does it better than nobody.
             false if is_leaderless => voters.filter(is_up).collect(),
