@@ -30,20 +30,28 @@ def reach(bootstrap: str) -> dict[str, str]:
     return {"bootstrap.servers": bootstrap, **properties("KCAT_CONFIG")}
 
 
+def listed(client: AdminClient | Producer, topic: str | None = None) -> set[str]:
+    try:
+        return set(client.list_topics(topic, timeout=10).topics)
+    except KafkaException:
+        # Some setups stop nodes meanwhile.
+        return set()
+
+
 def is_created(bootstrap: str, topic: str) -> bool:
     admin = AdminClient(reach(bootstrap))
     try:
         admin.create_topics([NewTopic(topic, 1, config=SETTINGS)])[topic].result(10)
     except (KafkaException, TimeoutError):
         time.sleep(0.5)
-    return topic in admin.list_topics(timeout=10).topics
+    return topic in listed(admin)
 
 
 def write(bootstrap: str, topic: str, codec: str, batches: list[list[tuple[int, str]]]) -> None:
     """Each batch is a list of offsets and keys."""
     settings = {"compression.type": codec, "enable.idempotence": "true", "linger.ms": "1000"}
     producer = Producer({**reach(bootstrap), **settings})
-    producer.list_topics(topic, timeout=10)
+    until(lambda: listed(producer, topic), f"the producer finds {topic}", LIMIT_S)
     for batch in batches:
         for offset, key in batch:
             # librdkafka compresses only what gets smaller.

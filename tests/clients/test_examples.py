@@ -7,7 +7,11 @@ import pytest
 from kit.binary import ROOT
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.APPLICATIONS), pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.full, pytest.mark.needs(*needs.APPLICATIONS), pytest.mark.timeout(1800),
+    # One at a time: a JVM with a fraction of a core cannot log in between two kills.
+    pytest.mark.xdist_group("examples"),
+]
 
 
 def run(args, program, *flags):
