@@ -1,5 +1,7 @@
 """Every fuzz target, for TEST_FUZZ_SECONDS each."""
 
+import re
+
 import pytest
 
 from kit.binary import ROOT
@@ -17,3 +19,19 @@ TARGETS = sorted({path.stem for path in ROOT.glob("fuzz/targets/*.rs")} - {"seed
 def test_fuzz(size, target):
     # Not at idle priority, because the fuzzer's limits are in real time.
     run("fuzz/run --seconds", size("TEST_FUZZ_SECONDS", 30, 300), target)
+
+
+def locked_packages(directory):
+    text = (directory / "Cargo.lock").read_text()
+    return set(re.findall(r'name = "(.*)"\nversion = "(.*)"', text))
+
+
+@pytest.mark.middle
+def test_the_targets_use_the_brokers_versions_of_all_crates():
+    released = locked_packages(ROOT)
+    names = {name for name, _ in released}
+    shared = {it for it in locked_packages(ROOT / "fuzz") if it[0] in names}
+
+    remedy = "copy Cargo.lock into fuzz, and run `cargo update --workspace` there"
+    assert shared
+    assert shared - released == set(), remedy
