@@ -156,13 +156,12 @@ impl Controller {
             false => (assignment.quorum.election_size(), self.timing.retry_ns),
         };
         // The preferred one has everything, and must not be too late: others could do without it.
-        let transfer = self.transfers.take(partition);
-        election.transfer_attempt = transfer.or(election.transfer_attempt);
+        let are_few = self.transfers.take(partition);
         // Those that are able may not be enough, for what they have lost.
         let is_late = now_ns >= since_ns + self.timing.retry_ns_max || election.is_in_doubt();
         let asked = match able.len() >= enough && !is_late {
             _ if election.is_last_resort => assignment.replicas().filter(is_up).collect(),
-            true if transfer.is_some() => able[..enough].to_vec(),
+            true if are_few => able[..enough].to_vec(),
             true => able,
             // Who is there and not able to lead well does it better than nobody.
             false if is_leaderless => voters.filter(is_up).collect(),
@@ -418,19 +417,17 @@ impl Controller {
                 let election = self.elections.get(&partition);
                 let abandoned = election.and_then(|it| it.abandoned);
                 if election.is_some_and(|it| it.epoch() <= *epoch) {
-                    let attempt = election.and_then(|it| it.transfer_attempt);
                     self.end_election(now_ns, partition);
-                    if let Some(attempt) = attempt {
-                        self.end_transfer(now_ns, cluster, (partition, *epoch), attempt);
-                    }
                 }
+                self.transfers.elected(cluster, partition);
                 if let Some(epochs) = abandoned {
                     self.abandoned(now_ns, cluster, partition, epochs);
                 }
                 self.ensure_leader_after_election(now_ns, cluster, partition);
             }
             (_, Some(Change::TransferRequested(partition))) => {
-                self.transfers.begin(partition);
+                let check_at_ns = now_ns + self.timing.retry_ns_max;
+                self.transfers.begin(cluster, partition, check_at_ns);
             }
             (_, Some(Change::Reassigned(partition))) => {
                 self.changes.remove(&partition);

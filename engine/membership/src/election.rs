@@ -60,8 +60,6 @@ pub(crate) struct Election {
     pub is_last_resort: bool,
     /// The epoch and the promise of a winner that has resigned before the controller applied its election.
     pub abandoned: Option<(Epoch, Epoch)>,
-    /// Which attempt this is to make the preferred replica the leader, if it is one.
-    pub transfer_attempt: Option<u8>,
 }
 
 impl Election {

@@ -445,9 +445,17 @@ fn whoever_hands_over_is_followed_by_the_preferred_replica() {
     assert_eq!(assignment.leader, Some(nodes.incarnation(0)));
 }
 
-/// Asks for a transfer from node 1 to node 0, which responds too late in the first `misses` elections.
-/// Returns the number of transfers and the last leader.
-fn transfer_to_a_slow_replica(misses: usize) -> (usize, NodeId) {
+#[derive(Clone, Copy, PartialEq)]
+enum Obstacle {
+    SlowReplica,
+    /// For the first 1.5 s.
+    UnhealthyReplica,
+    LeaderStays,
+}
+
+/// Asks for a transfer from node 1 to node 0, whose first `misses` attempts meet the obstacle.
+/// Returns the number of attempts and the last leader.
+fn transfer_despite(obstacle: Obstacle, misses: usize) -> (usize, NodeId) {
     let mut nodes = Nodes::new();
     let (partition, epoch) = (partition(0), Epoch(2));
     let leader = nodes.incarnation(1);
@@ -461,11 +469,14 @@ fn transfer_to_a_slow_replica(misses: usize) -> (usize, NodeId) {
     nodes.unwritten = Some(vec![Record::TransferLeadership { partition, epoch }]);
 
     let mut transfers = 0;
-    for _ in 0..400 {
+    for step in 0..400 {
         for record in nodes.unwritten.replace(Vec::new()).expect("it is set") {
             nodes.apply(&record);
             if let Record::TransferLeadership { epoch, .. } = record {
                 transfers += 1;
+                if obstacle == Obstacle::LeaderStays && transfers <= misses {
+                    continue;
+                }
                 nodes.report(Report::Abandoned {
                     partition,
                     epoch,
@@ -475,7 +486,8 @@ fn transfer_to_a_slow_replica(misses: usize) -> (usize, NodeId) {
         }
 
         nodes.now_ns += 50_000_000;
-        (0..3).for_each(|node| nodes.beat(node, true));
+        let is_ill = obstacle == Obstacle::UnhealthyReplica && step < 30;
+        (0..3).for_each(|node| nodes.beat(node, node != 0 || !is_ill));
         nodes.tick();
         if transfers <= misses {
             nodes.fences.remove(&NodeId(0));
@@ -487,10 +499,20 @@ fn transfer_to_a_slow_replica(misses: usize) -> (usize, NodeId) {
 }
 
 #[test]
-fn a_transfer_that_another_replica_wins_is_repeated_three_times() {
-    assert_eq!(transfer_to_a_slow_replica(0), (1, NodeId(0)));
-    assert_eq!(transfer_to_a_slow_replica(2), (3, NodeId(0)));
-    assert_eq!(transfer_to_a_slow_replica(usize::MAX), (4, NodeId(1)));
+fn a_failed_transfer_is_repeated_three_times() {
+    for obstacle in [Obstacle::SlowReplica, Obstacle::LeaderStays] {
+        assert_eq!(transfer_despite(obstacle, 0), (1, NodeId(0)));
+        assert_eq!(transfer_despite(obstacle, 2), (3, NodeId(0)));
+        assert_eq!(transfer_despite(obstacle, usize::MAX), (4, NodeId(1)));
+    }
+}
+
+#[test]
+fn a_transfer_outlasts_a_short_failure_of_the_preferred_replica() {
+    assert_eq!(
+        transfer_despite(Obstacle::UnhealthyReplica, 1),
+        (2, NodeId(0))
+    );
 }
 
 #[test]

@@ -1,107 +1,132 @@
 //! Transfers of leadership to the preferred replica.
 //!
-//! The partition has no leader during the election, so that waits only one round for the preferred replica.
-//! If another replica wins, the controller repeats the transfer after a pause.
+//! A transfer pauses its partition, so neither the leader nor the election waits long for that replica. The
+//! controller therefore checks the result after a while, and tries again.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_base::Epoch;
+use highwater_base::NodeId;
 use highwater_consensus::Partition;
 
 use super::{Controller, Output};
 use crate::cluster::Cluster;
 use crate::record::Record;
 
-/// Each attempt pauses the partition, and the preferred replica may always be too slow.
-const ATTEMPTS_MAX: u8 = 4;
-const REPEATS_PER_TURN: usize = 64;
+/// The preferred replica may always be too slow.
+const REPEATS_MAX: u8 = 3;
+const CHECKS_PER_TURN: usize = 64;
 
-/// A transfer in which another replica has become the leader of `epoch`.
 #[derive(Clone, Copy, Debug)]
-struct Missed {
-    repeat_at_ns: u64,
-    partition: Partition,
-    epoch: Epoch,
-    attempt: u8,
+struct Transfer {
+    to: NodeId,
+    repeats: u8,
+    check_at_ns: u64,
 }
 
+/// Each table has at most one entry for a partition.
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
-    /// The partitions whose leaders are asked to resign, with the number of the attempt.
-    requested: BTreeMap<Partition, u8>,
-    /// The oldest first. It holds at most the elections of one pause.
-    missed: VecDeque<Missed>,
+    /// The partitions whose leaders are asked to resign.
+    requested: BTreeSet<Partition>,
+    unfinished: BTreeMap<Partition, Transfer>,
+    checks: BTreeSet<(u64, Partition)>,
+}
+
+fn preferred(cluster: &Cluster, partition: Partition) -> Option<NodeId> {
+    cluster.partition(partition)?.target.nodes.first().copied()
 }
 
 impl Transfers {
-    pub fn begin(&mut self, partition: Partition) {
-        self.requested.entry(partition).or_insert(1);
+    pub fn begin(&mut self, cluster: &Cluster, partition: Partition, check_at_ns: u64) {
+        let Some(to) = preferred(cluster, partition) else {
+            return;
+        };
+        self.requested.insert(partition);
+
+        // Our own repeats arrive here too.
+        let earlier = self.remove(partition).filter(|it| it.to == to);
+        let repeats = earlier.map_or(0, |it| it.repeats);
+        self.insert(
+            partition,
+            Transfer {
+                to,
+                repeats,
+                check_at_ns,
+            },
+        );
     }
 
     pub fn has(&self, partition: Partition) -> bool {
-        self.requested.contains_key(&partition)
+        self.requested.contains(&partition)
     }
 
-    /// An election begins. Returns the number of the attempt, if a transfer has caused it.
-    pub fn take(&mut self, partition: Partition) -> Option<u8> {
+    /// An election begins. Returns whether a transfer has caused it.
+    pub fn take(&mut self, partition: Partition) -> bool {
         self.requested.remove(&partition)
     }
 
+    pub fn elected(&mut self, cluster: &Cluster, partition: Partition) {
+        if let Some(transfer) = self.unfinished.get(&partition)
+            && let Some(leader) = cluster.partition(partition).and_then(|it| it.leader)
+            && leader.node == transfer.to
+        {
+            self.remove(partition);
+        }
+    }
+
     pub fn deadline_ns(&self) -> Option<u64> {
-        self.missed.front().map(|it| it.repeat_at_ns)
+        self.checks.first().map(|(at_ns, _)| *at_ns)
+    }
+
+    fn insert(&mut self, partition: Partition, transfer: Transfer) {
+        self.unfinished.insert(partition, transfer);
+        self.checks.insert((transfer.check_at_ns, partition));
+    }
+
+    fn remove(&mut self, partition: Partition) -> Option<Transfer> {
+        let transfer = self.unfinished.remove(&partition)?;
+        self.checks.remove(&(transfer.check_at_ns, partition));
+        Some(transfer)
+    }
+
+    fn take_due(&mut self, now_ns: u64) -> Option<(Partition, Transfer)> {
+        let (_, partition) = *self.checks.first().filter(|(at_ns, _)| now_ns >= *at_ns)?;
+        Some((partition, self.remove(partition)?))
     }
 }
 
 impl Controller {
-    /// The election of a transfer has ended.
-    pub(super) fn end_transfer(
-        &mut self,
-        now_ns: u64,
-        cluster: &Cluster,
-        (partition, epoch): (Partition, Epoch),
-        attempt: u8,
-    ) {
-        let missed = Missed {
-            // The new leader resigns only once the preferred replica follows it.
-            repeat_at_ns: now_ns + self.timing.retry_ns_max,
-            partition,
-            epoch,
-            attempt,
-        };
-        if attempt < ATTEMPTS_MAX && self.is_still_wanted(now_ns, cluster, missed) {
-            self.transfers.missed.push_back(missed);
-        }
-    }
-
     pub(super) fn repeat_transfers(
         &mut self,
         now_ns: u64,
         cluster: &Cluster,
         out: &mut Vec<Output>,
     ) {
-        for _ in 0..REPEATS_PER_TURN {
-            let first = self.transfers.missed.front().copied();
-            let Some(missed) = first.filter(|it| now_ns >= it.repeat_at_ns) else {
+        for _ in 0..CHECKS_PER_TURN {
+            let Some((partition, mut transfer)) = self.transfers.take_due(now_ns) else {
                 return;
             };
-            self.transfers.missed.pop_front();
+            // Nobody has asked for a replica that has become the preferred one since.
+            if transfer.repeats == REPEATS_MAX || preferred(cluster, partition) != Some(transfer.to)
+            {
+                self.transfers.requested.remove(&partition);
+                continue;
+            }
 
-            if self.is_still_wanted(now_ns, cluster, missed) {
-                let (partition, epoch) = (missed.partition, missed.epoch);
-                self.transfers
-                    .requested
-                    .insert(partition, missed.attempt + 1);
+            transfer.repeats += 1;
+            transfer.check_at_ns = now_ns + self.timing.retry_ns_max;
+            self.transfers.insert(partition, transfer);
+
+            // A replica that cannot lead now may be back at the next check.
+            if let Some(assignment) = cluster.partition(partition)
+                && self.wants_preferred(now_ns, cluster, partition, assignment)
+            {
+                let epoch = assignment.epoch;
                 out.push(Output::Write(Record::TransferLeadership {
                     partition,
                     epoch,
                 }));
             }
         }
-    }
-
-    fn is_still_wanted(&self, now_ns: u64, cluster: &Cluster, missed: Missed) -> bool {
-        cluster.partition(missed.partition).is_some_and(|it| {
-            it.epoch == missed.epoch && self.wants_preferred(now_ns, cluster, missed.partition, it)
-        })
     }
 }
