@@ -1,7 +1,7 @@
 //! The controller: the node that leads the metadata log looks after leases and finds leaders.
 //!
-//! It knows nothing that a new one could not find out: whoever leads the metadata log next begins with
-//! [`Controller::new`], and every node tells it which partitions go on without a leader.
+//! No partition depends on what only this controller knows: whoever leads the metadata log next begins
+//! with [`Controller::new`], and every node tells it which partitions go on without a leader.
 
 pub(crate) mod history;
 mod schedule;

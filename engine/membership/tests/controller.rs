@@ -451,6 +451,10 @@ enum Obstacle {
     /// For the first 1.5 s.
     UnhealthyReplica,
     LeaderStays,
+    /// The first election also takes 5 s.
+    SlowVoters,
+    /// A user also asks again, just after the last repeat has failed.
+    SecondRequest,
 }
 
 /// Asks for a transfer from node 1 to node 0, whose first `misses` attempts meet the obstacle.
@@ -470,6 +474,14 @@ fn transfer_despite(obstacle: Obstacle, misses: usize) -> (usize, NodeId) {
 
     let mut transfers = 0;
     for step in 0..400 {
+        if obstacle == Obstacle::SecondRequest && step == 75 {
+            assert_eq!(transfers, 4, "the first request has used its repeats");
+            let epoch = nodes.cluster.partition(partition).expect("exists").epoch;
+            nodes.carry_out(vec![Output::Write(Record::TransferLeadership {
+                partition,
+                epoch,
+            })]);
+        }
         for record in nodes.unwritten.replace(Vec::new()).expect("it is set") {
             nodes.apply(&record);
             if let Record::TransferLeadership { epoch, .. } = record {
@@ -492,7 +504,9 @@ fn transfer_despite(obstacle: Obstacle, misses: usize) -> (usize, NodeId) {
         if transfers <= misses {
             nodes.fences.remove(&NodeId(0));
         }
-        nodes.answer(&[2, 1, 0]);
+        if obstacle != Obstacle::SlowVoters || step >= 100 {
+            nodes.answer(&[2, 1, 0]);
+        }
     }
     let leader = nodes.cluster.partition(partition).expect("exists").leader;
     (transfers, leader.expect("one is elected").node)
@@ -505,6 +519,16 @@ fn a_failed_transfer_is_repeated_three_times() {
         assert_eq!(transfer_despite(obstacle, 2), (3, NodeId(0)));
         assert_eq!(transfer_despite(obstacle, usize::MAX), (4, NodeId(1)));
     }
+}
+
+#[test]
+fn a_new_request_for_a_transfer_has_repeats_of_its_own() {
+    assert_eq!(transfer_despite(Obstacle::SecondRequest, 6), (7, NodeId(0)));
+}
+
+#[test]
+fn a_long_election_does_not_use_up_the_repeats_of_a_transfer() {
+    assert_eq!(transfer_despite(Obstacle::SlowVoters, 3), (4, NodeId(0)));
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! Transfers of leadership to the preferred replica.
 //!
 //! A transfer pauses its partition, so neither the leader nor the election waits long for that replica. The
-//! controller therefore checks the result after a while, and tries again.
+//! controller therefore checks the result after a while, and tries again. The next controller does not
+//! take these checks over.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_base::NodeId;
+use highwater_base::{Epoch, NodeId};
 use highwater_consensus::Partition;
 
 use super::{Controller, Output};
@@ -20,6 +21,8 @@ const CHECKS_PER_TURN: usize = 64;
 struct Transfer {
     to: NodeId,
     repeats: u8,
+    /// The leader's epoch at the last repeat.
+    repeated_in: Option<Epoch>,
     check_at_ns: u64,
 }
 
@@ -43,14 +46,16 @@ impl Transfers {
         };
         self.requested.insert(partition);
 
-        // Our own repeats arrive here too.
-        let earlier = self.remove(partition).filter(|it| it.to == to);
-        let repeats = earlier.map_or(0, |it| it.repeats);
+        // Our own repeats arrive here too. Only they go on counting: a new request gets all its repeats.
+        let epoch = cluster.partition(partition).map(|it| it.epoch);
+        let earlier = self.remove(partition);
+        let repeated = earlier.filter(|it| it.to == to && it.repeated_in == epoch);
         self.insert(
             partition,
             Transfer {
                 to,
-                repeats,
+                repeats: repeated.map_or(0, |it| it.repeats),
+                repeated_in: repeated.and(epoch),
                 check_at_ns,
             },
         );
@@ -71,6 +76,7 @@ impl Transfers {
             && leader.node == transfer.to
         {
             self.remove(partition);
+            self.requested.remove(&partition);
         }
     }
 
@@ -113,20 +119,25 @@ impl Controller {
                 continue;
             }
 
-            transfer.repeats += 1;
-            transfer.check_at_ns = now_ns + self.timing.retry_ns_max;
-            self.transfers.insert(partition, transfer);
+            // A long election, such as one of many, has no result to check yet.
+            if !self.elections.contains_key(&partition) {
+                transfer.repeats += 1;
+            }
 
             // A replica that cannot lead now may be back at the next check.
             if let Some(assignment) = cluster.partition(partition)
                 && self.wants_preferred(now_ns, cluster, partition, assignment)
             {
                 let epoch = assignment.epoch;
+                transfer.repeated_in = Some(epoch);
                 out.push(Output::Write(Record::TransferLeadership {
                     partition,
                     epoch,
                 }));
             }
+
+            transfer.check_at_ns = now_ns + self.timing.retry_ns_max;
+            self.transfers.insert(partition, transfer);
         }
     }
 }
