@@ -230,8 +230,15 @@ def test_secure_clusters_share_acls_and_quotas(args: Namespace, directory: Path)
             said = mirror.run("create", "--source", address, "--credentials", name, "--replace",
                               code=1)
             assert words in said, said
+        new.admin("topic", "create", "own")
+        said = mirror.run("create", "--source", source.address, "--credentials", file.name, code=2)
+        assert "the topic own exists here" in said and "--source-config" in said, said
+        said = mirror.run("create", "--source", source.address, code=1)
+        assert "--credentials" in said and "mirror_memory_mb" not in said, said
+        new.admin("topic", "delete", "own", "--yes")
+
         mirror.create("--credentials", file.name, "--acls", "--quotas", "--replace")
-        for words in ("needs Read", "1 users: copier"):
+        for words in ("needs Read", "these users: copier"):
             mirror.shows(words)
         until(lambda: mirror.rows("t")[0]["end"] == 3000, "no quota slows the copier")
         assert new.admin("quota", "list") == old.admin("quota", "list")

@@ -25,6 +25,9 @@ fn explained(error: &ClientError) -> String {
         ClientError::Disconnected { .. } => {
             format!("{error}; if it requires a login, the mirror needs credentials")
         }
+        ClientError::Protocol { address, reason } if reason.contains("security.protocol") => {
+            format!("{address}: {reason}; set that in the file of --credentials or --source-config")
+        }
         ClientError::Protocol { .. } => {
             format!("{error}; for larger batches raise mirror_memory_mb")
         }

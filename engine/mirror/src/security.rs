@@ -255,8 +255,7 @@ impl<R: Runtime> Sites<R> {
         let missing = Vec::from_iter(theirs.into_keys().filter(|it| !ours.contains_key(it)));
         (!missing.is_empty()).then(|| {
             format!(
-                "passwords cannot be copied; `highwater user create` is needed for {} users: {}",
-                missing.len(),
+                "passwords cannot be copied; `highwater user create` is needed for these users: {}",
                 missing.join(", ")
             )
         })

@@ -104,12 +104,16 @@ struct SourceAccess {
 }
 
 impl SourceAccess {
+    fn lacks_settings(&self, mirror: &Definition) -> bool {
+        self.source_config.is_none() && !mirror.credentials.is_empty()
+    }
+
     async fn connect(
         &self,
         local: &Client,
         mirror: &Definition,
     ) -> Result<Sites<Tokio>, CommandError> {
-        if self.source_config.is_none() && !mirror.credentials.is_empty() {
+        if self.lacks_settings(mirror) {
             return Err(CommandError::Usage(format!(
                 "this command reads the source itself; pass --source-config with a file like the \
                  nodes' {}",

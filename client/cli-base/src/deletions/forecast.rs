@@ -217,7 +217,7 @@ impl Forecast {
             sentences.push(format!(
                 "The bucket keeps {} of them for {hours} (delete_retention_hours): read them with \
                  `highwater tier attach {topic} --until {until} --prefix old-`, or copy them with \
-                 `highwater cluster restore --config FILE --until {until} --topic {topic} --prefix old-`.",
+                 `highwater cluster restore --config FILE --until {until} --topic {topic} --prefix copy-`.",
                 grouped(restorable)
             ));
         }

@@ -73,12 +73,18 @@ impl Plan {
             .filter(|it| it.link.phase != Phase::Rewinding);
         let settled = BTreeSet::from_iter(settled.map(|it| &it.link.topic));
         let local = client.call(Target::Any, &FetchMetadata::default()).await?;
-        if !local
-            .topics
-            .iter()
-            .any(|it| selection.has_topic(it) && !settled.contains(&it.name))
-        {
+        let mut topics = local.topics.iter();
+        let Some(existing) =
+            topics.find(|it| selection.has_topic(it) && !settled.contains(&it.name))
+        else {
             return Ok(());
+        };
+        if arguments.access.lacks_settings(&self.mirror) {
+            return Err(CommandError::Usage(format!(
+                "the topic {} exists here, so this command has to compare it with the source; pass \
+                 --source-config with a file like the nodes' {}, or select other topics",
+                existing.name, self.mirror.credentials
+            )));
         }
 
         let sites = arguments.access.connect(client, &self.mirror).await?;
