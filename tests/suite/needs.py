@@ -192,9 +192,10 @@ LAST_RELEASE = "9ba6fd54"
 
 # With all tests, so that nothing is built twice: each set of packages has other features.
 QUICK_BUILD = Build("test --profile quick --workspace --no-run")
+# The C library turns features on. With it, this is the very binary that scripts/package ships.
 DIST_BUILD = Build(
-    "build --profile dist --package highwater-node --package highwater-floor "
-    "--package highwater-perf-micro"
+    "build --profile dist --package highwater-node --package highwater-c "
+    "--package highwater-floor --package highwater-perf-micro"
 )
 
 ROOT_USER, ROOT_ALREADY, RING = Root(), RootAlready(), Ring()
