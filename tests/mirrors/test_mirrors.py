@@ -129,6 +129,7 @@ def test_a_loss_stops_only_its_partition_until_the_operator_decides(args: Namesp
         mirror.run("resume", "--accept-loss")
         command(new, "topic", "delete", "recreated", "--yes")
         mirror.catch_up(*topics)
+        until(lambda: bounds(new, "expired") == [25, 40], "the copy starts where the source does")
         mirror.run("verify")
         old.kill()
         mirror.shows("cannot connect")
