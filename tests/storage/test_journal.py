@@ -1,8 +1,8 @@
 """Kills a broker whose journal has acknowledged records, damages that, and starts it again.
 
 Every record has to be served as it was sent, or be answered with KAFKA_STORAGE_ERROR; none of its
-offsets is given out again, and `log verify` tells the same beforehand. Where HIGHWATER_OLD names
-a binary without a journal, such as that of 0ba8123, the ways from it and back to it are tried too.
+offsets is given out again, and `log verify` tells the same beforehand. The ways from the
+first release, which has no journal, and back to it are tried too.
 """
 
 import os
@@ -13,6 +13,7 @@ import time
 
 import pytest
 
+from compatibility.releases import FIRST
 from kit import commands, kafka, operations
 from kit.checks import running
 from kit.highwater import Highwater, refused_start
@@ -198,9 +199,9 @@ def test_the_journal_moves_only_after_a_clean_stop(args, directory):
 
 
 @pytest.mark.full
-@pytest.mark.skipif("HIGHWATER_OLD" not in os.environ, reason="HIGHWATER_OLD names no binary")
+@pytest.mark.needs(FIRST)
 def test_a_version_without_journal_opens_what_was_stopped_cleanly(args, data_dir):
-    old = os.environ["HIGHWATER_OLD"]
+    old = FIRST.binary
     with Highwater(old, data_dir) as broker:
         begin(broker)
         broker.kill()
