@@ -62,6 +62,7 @@ def instructions(text: str, beginning: str) -> list[list[str]]:
     return [shlex.split(line) for line in lines]
 
 
+@pytest.mark.middle
 @pytest.mark.needs(*tools.IMAGE)
 def test_seccomp_allows_the_calls_in_the_code(args: Namespace) -> None:
     calls = seccomp.calls_of(args.binary)
