@@ -6,6 +6,7 @@ one partition, so one node coordinates everything. Requests are raw, for speed.
 
 import contextlib
 import itertools
+import json
 import struct
 import time
 import uuid
@@ -14,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from kit import groups, kafka
+from kit import commands, groups, kafka
 from kit.cluster import Cluster
 from kit.connection import Connection
 from kit.consumer_protocol import Heartbeat, heartbeat_body
@@ -178,11 +179,22 @@ def counted(codes: Counter[int]) -> int:
     return sum(codes[it] for it in (0, *AT_LIMIT))
 
 
+def troubles(cluster: Cluster) -> set[str]:
+    """What makes the cluster unhealthy, but for a limit that an earlier flood has reached."""
+    words = ("cluster", "status", "--json")
+    done = commands.run(cluster.binary, *words, address=cluster.address, limit_s=site.WAIT_S)
+    if not done.stdout:
+        return {done.stderr}
+
+    conditions = json.loads(done.stdout)["conditions"]
+    return {it["name"] for it in conditions if it["severity"] != "notice"} - {"limit-reached"}
+
+
 def phase(cluster: Cluster, name: str, seconds: float, is_restarted: bool) -> list[str]:
     """Floods the cluster and judges its memory. Returns the failures."""
     title = f"{name} after a restart" if is_restarted else name
     enough = KINDS[name].enough // (10 if is_restarted else 1)
-    site.insist(cluster, "cluster", "status")
+    until(lambda: not troubles(cluster), lambda: f"{troubles(cluster)} end", site.WAIT_S, 1)
     with contextlib.ExitStack() as stack:
         nodes = cluster.nodes.items()
         flood = Flood({
