@@ -65,7 +65,7 @@ def kill_with_journal(args, data_dir):
     return end
 
 
-def count_refused(broker, end):
+def count_refused(broker, end, wait_ms=0):
     """Asks for every record."""
     refused = 0
     with broker.connect() as connection:
@@ -73,7 +73,9 @@ def count_refused(broker, end):
             told = kafka.list_offset(connection, TOPIC, partition, kafka.LATEST)
             assert told == end, f"partition {partition} ends at {told}, not {end}"
             for offset in range(end):
-                error, _, _, data = kafka.fetch(connection, TOPIC, partition, offset)
+                error, _, _, data = kafka.fetch(
+                    connection, TOPIC, partition, offset, wait_ms=wait_ms
+                )
                 if error == Error.KAFKA_STORAGE_ERROR:
                     refused += 1
                 else:
@@ -207,6 +209,17 @@ def test_a_version_without_journal_opens_what_was_stopped_cleanly(args, data_dir
         broker.kill()
     end = kill_with_journal(args, data_dir)
     refused_start(old, data_dir, "format version 131074")
-    for binary in (args.binary, old, args.binary):
-        with Highwater(binary, data_dir) as broker:
-            assert count_refused(broker, end) == 0
+
+    with Highwater(args.binary, data_dir) as broker:
+        assert count_refused(broker, end) == 0
+
+    # The first release sometimes returns no records to a fetch that does not wait.
+    with Highwater(old, data_dir) as broker:
+        assert count_refused(broker, end, wait_ms=1000) == 0
+
+    # It has kept the journal but not the superblock's count of runs, so the journal looks foreign.
+    refused_start(args.binary, data_dir, "empty the directory")
+    for file in (data_dir / "journal").iterdir():
+        file.unlink()
+    with Highwater(args.binary, data_dir) as broker:
+        assert count_refused(broker, end) == 0
