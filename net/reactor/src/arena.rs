@@ -3,6 +3,9 @@
 //! A helper thread maps chunks on huge pages and faults them in ahead of use, so a core neither maps nor
 //! zeroes memory. There is one helper per NUMA node. It runs on that node's CPUs, so the pages are local.
 //!
+//! A core that outruns its helper takes a spare chunk, which has small pages. The fault of a huge page can
+//! take milliseconds: the kernel may compact memory for it, and a virtual machine's host has to back all of it.
+//!
 //! The arena only cuts buffers from its current chunk. Pools reuse them, and a buffer that a pool drops
 //! returns its pages to the kernel. So resident memory is what the pools count, one chunk and those ahead.
 
@@ -22,8 +25,8 @@ use crate::config::ReactorConfig;
 use crate::pinning::run_on;
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;
-/// Chunks of a core that are mapped before their use, for many logs that take a window in the same turn.
-const CHUNKS_MAPPED: usize = 16;
+/// Chunks of a core that are mapped but not resident, for many logs that take a window in the same turn.
+const SPARE_CHUNKS: usize = 14;
 /// A core takes its first buffers from the heap, so an idle one has no resident chunk.
 const LIGHT_USE_BYTES: usize = 2 << 20;
 
@@ -34,10 +37,11 @@ struct Chunk {
 }
 
 impl Chunk {
-    fn map() -> io::Result<Chunk> {
+    /// `pages` is [`Advice::HugePage`] or [`Advice::NoHugePage`].
+    fn map(pages: Advice) -> io::Result<Chunk> {
         let mapping = MmapRaw::from(MmapMut::map_anon(ARENA_CHUNK_BYTES + HUGE_PAGE_BYTES)?);
         // Advice fails on kernels that lack it. The memory works all the same.
-        let _ = mapping.advise(Advice::HugePage);
+        let _ = mapping.advise(pages);
         let offset = mapping.as_ptr().align_offset(HUGE_PAGE_BYTES);
         Ok(Chunk { mapping, offset })
     }
@@ -105,9 +109,15 @@ impl Drop for Helper {
     }
 }
 
+/// The core's end of a [`Supply`].
+struct Chunks {
+    resident: Consumer<Arc<Chunk>>,
+    spare: Consumer<Arc<Chunk>>,
+}
+
 /// The arena of one core.
 pub(crate) struct CoreArena {
-    chunks: Consumer<Arc<Chunk>>,
+    chunks: Chunks,
     /// Is dropped after `chunks`.
     helper: Helper,
     remainder: Option<Remainder>,
@@ -126,7 +136,8 @@ impl Arena for CoreArena {
         if let Some(memory) = self.remainder.as_mut().and_then(|it| it.cut(bytes)) {
             return Some(memory);
         }
-        let chunk = self.chunks.pop();
+        let Chunks { resident, spare } = &mut self.chunks;
+        let chunk = resident.pop().or_else(|_| spare.pop());
         self.helper.0.unpark();
         let mut next = Remainder {
             chunk: chunk.ok()?,
@@ -142,49 +153,67 @@ impl Arena for CoreArena {
 
 /// The helper's end of one arena.
 struct Supply {
-    chunks: Producer<Arc<Chunk>>,
-    /// Oldest first. The core may have taken some of them.
+    resident: Producer<Arc<Chunk>>,
+    spare: Producer<Arc<Chunk>>,
+    /// The spare chunks, oldest first. The core may have taken some of them.
     unpopulated: VecDeque<Weak<Chunk>>,
     is_used: bool,
 }
 
+fn hand_over(ring: &mut Producer<Arc<Chunk>>, chunk: Arc<Chunk>) {
+    assert!(ring.push(chunk).is_ok(), "only this thread fills the ring");
+}
+
 impl Supply {
-    fn new() -> (Supply, Consumer<Arc<Chunk>>) {
-        let (chunks, consumer) = RingBuffer::new(CHUNKS_MAPPED);
+    fn new() -> (Supply, Chunks) {
+        let (resident, resident_end) = RingBuffer::new(ARENA_CHUNKS_AHEAD);
+        let (spare, spare_end) = RingBuffer::new(SPARE_CHUNKS);
         let mut supply = Supply {
-            chunks,
+            resident,
+            spare,
             unpopulated: VecDeque::new(),
             is_used: false,
         };
-        supply.refill();
-        (supply, consumer)
+        supply.refill_spares();
+
+        let chunks = Chunks {
+            resident: resident_end,
+            spare: spare_end,
+        };
+        (supply, chunks)
     }
 
-    fn refill(&mut self) {
-        while !self.chunks.is_full()
-            && let Ok(chunk) = Chunk::map().map(Arc::new)
+    fn refill_spares(&mut self) {
+        while !self.spare.is_full()
+            && let Ok(chunk) = Chunk::map(Advice::NoHugePage).map(Arc::new)
         {
             self.unpopulated.push_back(Arc::downgrade(&chunk));
-            assert!(
-                self.chunks.push(chunk).is_ok(),
-                "only this thread fills the ring"
-            );
+            hand_over(&mut self.spare, chunk);
         }
     }
 
     /// Populates one chunk, and returns whether one was due.
     fn step(&mut self) -> bool {
-        self.is_used |= !self.chunks.is_full();
+        self.is_used |= !self.spare.is_full();
         if !self.is_used {
             return false;
         }
-        self.refill();
-        let queued = CHUNKS_MAPPED - self.chunks.slots();
-        let is_due = self.unpopulated.len() > queued.saturating_sub(ARENA_CHUNKS_AHEAD);
-        if is_due && let Some(chunk) = self.unpopulated.pop_front().and_then(|it| it.upgrade()) {
+        self.refill_spares();
+
+        // These come first, so that the core needs no further spare chunk.
+        if !self.resident.is_full()
+            && let Ok(chunk) = Chunk::map(Advice::HugePage)
+        {
+            chunk.populate();
+            hand_over(&mut self.resident, Arc::new(chunk));
+            return true;
+        }
+
+        let is_taken = self.unpopulated.len() > SPARE_CHUNKS - self.spare.slots();
+        if is_taken && let Some(chunk) = self.unpopulated.pop_front().and_then(|it| it.upgrade()) {
             chunk.populate();
         }
-        is_due
+        is_taken
     }
 }
 
@@ -198,7 +227,7 @@ fn supply_all(mut supplies: Vec<Supply>) {
         if populated == 0 {
             std::thread::park();
         }
-        supplies.retain(|it| !it.chunks.is_abandoned());
+        supplies.retain(|it| !it.spare.is_abandoned());
     }
 }
 
@@ -240,7 +269,7 @@ fn start_on(
 }
 
 impl CoreArena {
-    fn new(chunks: Consumer<Arc<Chunk>>, helper: Thread) -> CoreArena {
+    fn new(chunks: Chunks, helper: Thread) -> CoreArena {
         // SAFETY: no memory is involved.
         let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
         CoreArena {
@@ -255,6 +284,9 @@ impl CoreArena {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+    use std::rc::Rc;
+
     use highwater_base::SharedBuffer;
     use highwater_base::buffer::memory::install_arena;
     use highwater_base::prng::Prng;
@@ -266,6 +298,19 @@ mod tests {
         let (supply, chunks) = Supply::new();
         install_arena(Box::new(CoreArena::new(chunks, std::thread::current())));
         supply
+    }
+
+    /// An arena that notes each chunk before it cuts from it.
+    struct Watched(CoreArena, Rc<RefCell<BTreeMap<*const Chunk, Weak<Chunk>>>>);
+
+    impl Arena for Watched {
+        fn take(&mut self, bytes: usize) -> Option<Memory> {
+            let Chunks { resident, spare } = &self.0.chunks;
+            let next = [resident.peek(), spare.peek()].into_iter().flatten();
+            let weak = next.map(|it| (Arc::as_ptr(it), Arc::downgrade(it)));
+            self.1.borrow_mut().extend(weak);
+            self.0.take(bytes)
+        }
     }
 
     fn resident_bytes(start: *const u8, len: usize) -> usize {
@@ -292,18 +337,27 @@ mod tests {
     }
 
     #[test]
-    fn churn_keeps_the_bytes_of_every_buffer_and_leaves_no_resident_holes() {
+    fn a_core_that_outruns_its_helper_faults_in_small_pages() {
         let mut supply = install();
+        let _light = SharedBuffer::pooled(LIGHT_USE_BYTES);
+        let mut buffer = SharedBuffer::pooled(ARENA_CHUNK_BYTES);
+        buffer.append(&[1]);
+        let resident = || resident_bytes(buffer.bytes().as_ptr(), ARENA_CHUNK_BYTES);
+        assert!((1..HUGE_PAGE_BYTES).contains(&resident()), "{}", resident());
+
+        while supply.step() {}
+        assert_eq!(resident(), ARENA_CHUNK_BYTES);
+    }
+
+    #[test]
+    fn churn_keeps_the_bytes_of_every_buffer_and_leaves_no_resident_holes() {
+        let (mut supply, ends) = Supply::new();
+        let arena = CoreArena::new(ends, std::thread::current());
+        let chunks = Rc::default();
+        install_arena(Box::new(Watched(arena, Rc::clone(&chunks))));
         let mut prng = Prng::new(1);
-        let mut chunks = BTreeMap::new();
         let mut live: Vec<(u8, SharedBuffer)> = Vec::new();
         for mark in 1..=200 {
-            chunks.extend(
-                supply
-                    .unpopulated
-                    .iter()
-                    .map(|it| (it.as_ptr(), it.clone())),
-            );
             let mut buffer = SharedBuffer::pooled(POOL_CLASS_BYTES_MIN << prng.below(9));
             buffer.append(&vec![mark; buffer.capacity()]);
             live.push((mark, buffer));
@@ -316,13 +370,15 @@ mod tests {
                 );
             }
         }
+        let chunks = chunks.borrow();
         let mapped = chunks.values().filter_map(Weak::upgrade);
         let resident: usize = mapped
             .map(|it| resident_bytes(it.mapping.as_ptr(), it.mapping.len()))
             .sum();
         let used: usize = live.iter().map(|(_, buffer)| buffer.capacity()).sum();
+        // The remainder, and the next resident chunk. The arena has not seen the one behind it.
         assert!(
-            resident <= used + (ARENA_CHUNKS_AHEAD + 1) * ARENA_CHUNK_BYTES,
+            resident <= used + 2 * ARENA_CHUNK_BYTES,
             "{resident} for {used}"
         );
     }
