@@ -7,12 +7,13 @@ use std::ops::Range;
 use std::task::Poll;
 
 use highwater_membership::rack_rank;
+use smallvec::SmallVec;
 
 use crate::{Layout, Move, Node, NodeState, Partition};
 
 /// Units of work between two pauses. A unit is a few comparisons.
 const SLICE_WORK: usize = 4096;
-/// The work of copying or freeing a partition.
+/// The work of copying a partition.
 const COPY_WORK: usize = 16;
 /// One more rack outweighs any preference for a rack.
 const SPREAD_GAIN: i64 = 1 << 16;
@@ -32,9 +33,16 @@ pub(crate) struct Shift {
     pub to: usize,
 }
 
+/// The replicas of a partition, without an allocation for the usual replication factors.
+pub(crate) type Replicas<T> = SmallVec<[T; 5]>;
+
+/// The loss of a node drops the draft, during the failover. So a row has nothing to free.
 pub(crate) struct Row {
     pub topic: usize,
-    pub nodes: Vec<usize>,
+    pub nodes: Replicas<usize>,
+    /// The ids of the nodes that it has now.
+    former: Replicas<i32>,
+    /// Its `replicas` have moved to `former`.
     pub original: Partition,
 }
 
@@ -84,15 +92,13 @@ impl Draft {
             let first = draft.rows.len();
             let racks = leader_racks.remove(&name).unwrap_or_default();
             draft.leader_racks.push(racks);
-            for original in partitions {
-                let nodes = original
-                    .replicas
-                    .iter()
-                    .map(|id| draft.number_of(*id))
-                    .collect();
+            for mut original in partitions {
+                let former = Replicas::from_slice(&std::mem::take(&mut original.replicas));
+                let nodes = former.iter().map(|id| draft.number_of(*id)).collect();
                 draft.rows.push(Row {
                     topic,
                     nodes,
+                    former,
                     original,
                 });
                 draft.count(draft.rows.len() - 1, 1);
@@ -143,10 +149,11 @@ impl Draft {
         let Row {
             topic,
             nodes,
+            former,
             original,
         } = &self.rows[row];
         for node in nodes.iter().filter(|it| **it < self.active) {
-            if !original.replicas.contains(&self.nodes[*node].id) {
+            if !former.contains(&self.nodes[*node].id) {
                 self.spare_bytes[*node] -= i128::from(sign) * i128::from(original.needed_bytes());
             }
         }
@@ -159,7 +166,7 @@ impl Draft {
         }
     }
 
-    pub fn change(&mut self, row: usize, change: impl FnOnce(&mut Vec<usize>)) {
+    pub fn change(&mut self, row: usize, change: impl FnOnce(&mut Replicas<usize>)) {
         self.count(row, -1);
         change(&mut self.rows[row].nodes);
         self.count(row, 1);
@@ -217,7 +224,7 @@ impl Draft {
     pub fn has_space(&self, row: usize, node: usize) -> bool {
         let original = &self.rows[row].original;
         self.spare_bytes[node] > original.needed_bytes().into()
-            || original.replicas.contains(&self.nodes[node].id)
+            || self.rows[row].former.contains(&self.nodes[node].id)
     }
 
     /// Whether a shift from a holder of the role is possible.
@@ -283,36 +290,28 @@ impl Draft {
     }
 
     /// The partitions that have changed.
-    pub async fn into_moves(mut self) -> Vec<Move> {
+    pub async fn into_moves(self) -> Vec<Move> {
         let mut moves = Vec::new();
-        let mut rows = std::mem::take(&mut self.rows).into_iter();
-        while rows.len() > 0 {
-            // glibc merges freed small blocks at the next large allocation. Without this one, it would
-            // merge those of all rows in the last step.
-            let slice = Vec::from_iter(rows.by_ref().take(SLICE_WORK / COPY_WORK));
-            let work = slice.len() * COPY_WORK;
-            moves.extend(slice.into_iter().filter_map(|row| self.move_of(row)));
-            self.pace(work).await;
+        for row in 0..self.rows.len() {
+            moves.extend(self.move_of(&self.rows[row]));
+            self.pace(COPY_WORK).await;
         }
         moves
     }
 
-    fn move_of(&self, row: Row) -> Option<Move> {
-        let original = row.original;
+    fn move_of(&self, row: &Row) -> Option<Move> {
+        let original = &row.original;
         let to = row.nodes.iter().map(|it| self.nodes[*it].id);
-        if to.clone().eq(original.replicas.iter().copied()) {
+        if to.clone().eq(row.former.iter().copied()) {
             return None;
         }
 
-        let copies = to
-            .clone()
-            .filter(|it| !original.replicas.contains(it))
-            .count();
+        let copies = to.clone().filter(|it| !row.former.contains(it)).count();
         Some(Move {
             topic: self.topics[row.topic].0.clone(),
             partition: original.index,
             to: to.collect(),
-            from: original.replicas,
+            from: row.former.to_vec(),
             bytes: original.bytes.saturating_mul(copies as u64),
         })
     }

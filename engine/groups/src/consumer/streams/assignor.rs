@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
+
 use crate::consumer::streams::topology::{Role, Task};
 use crate::consumer::topics::Partitions;
 
@@ -16,8 +18,8 @@ pub(super) struct Thread<'a> {
     pub former: &'a Partitions,
 }
 
-/// For each task, the threads that have it.
-type Holders = Vec<Vec<(usize, Role)>>;
+/// For each task, the threads that have it. Most tasks have at most one standby.
+type Holders = Vec<SmallVec<[(usize, Role); 2]>>;
 
 struct TaskPlan<'a> {
     threads: &'a [Thread<'a>],
@@ -130,7 +132,7 @@ pub(super) fn assign(threads: &[Thread<'_>], tasks: &[(Task, usize)]) -> Vec<Opt
         return Vec::new();
     };
 
-    let mut former: Holders = vec![Vec::new(); tasks.len()];
+    let mut former: Holders = vec![SmallVec::new(); tasks.len()];
     let mut processes = vec![Vec::new(); last_process + 1];
     for (at, thread) in threads.iter().enumerate() {
         processes[thread.process].push(at);
@@ -154,7 +156,7 @@ pub(super) fn assign(threads: &[Thread<'_>], tasks: &[(Task, usize)]) -> Vec<Opt
     let count = threads.len();
     let mut plan = TaskPlan {
         threads,
-        holders: vec![Vec::new(); tasks.len()],
+        holders: vec![SmallVec::new(); tasks.len()],
         loads: vec![0; count],
         quota: 0,
         extras: 0,
