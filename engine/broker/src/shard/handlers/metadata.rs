@@ -59,6 +59,12 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
 /// Whether a partition that a request asks for has no leader because a node was lost.
 fn lacks_leader(core: &Core, held: &HeldRequest) -> bool {
     let decoded = held.decode(MetadataRequest::parse);
+    // This runs again after each election. A long request very likely has a partition of every node.
+    if sliced::is_long(core, named(held.request.version, &decoded)) {
+        let mut lost = core.cluster.iter().flat_map(|view| view.lost.keys());
+        return lost.any(|node| core.image.cluster.leads_replaceably(*node));
+    }
+
     let rows = permitted_rows(core, &held.request, &decoded);
     let topics = rows.iter().filter_map(|row| row.topic);
     topics
