@@ -3,6 +3,7 @@
 //! Every response waits until the writes before it are committed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
@@ -52,12 +53,12 @@ pub enum ShareCommand {
 
 /// The key of a partition's record of this kind.
 pub(super) fn key_of(kind: i16, group: &str, (topic, number): Address) -> Vec<u8> {
-    records::key(
-        GroupKind::Share,
-        kind,
-        group,
-        &format!("{:032x}:{number}", u128::from_be_bytes(topic.0)),
-    )
+    let mut text = String::with_capacity(2 * topic.0.len() + ":2147483647".len());
+    // `format!` would pad the id one character at a time, and a wide reset needs thousands of keys.
+    let digits = topic.0.iter().flat_map(|it| [it >> 4, it & 15]);
+    text.extend(digits.map(|it| char::from(b"0123456789abcdef"[usize::from(it)])));
+    write!(text, ":{number}").expect("writing into memory");
+    records::key(GroupKind::Share, kind, group, &text)
 }
 
 /// What [`key_of`] has put before the partition's number.
@@ -99,10 +100,11 @@ impl Group {
         &self,
         topics: &Topics,
     ) -> impl Iterator<Item = (Address, DeliveryState)> + use<'_> {
-        let stored = self.state_slots().filter_map(|(partition, slot)| {
+        let removed = self.removed();
+        let stored = self.state_slots().filter_map(move |(partition, slot)| {
             let state = DeliveryState {
                 runs: Vec::new(),
-                removed: self.removed(partition),
+                removed: removed.get(&partition).copied().unwrap_or(0),
                 ..DeliveryState::decode(slot.durable()?).ok()?
             };
             (state.start >= 0).then_some((partition, state))
@@ -442,5 +444,18 @@ impl Coordinator {
             }
             turn.actions.push(Action::AnswerCommitted(ticket, answer));
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_has_the_stored_form_of_its_partition() {
+        let topic = TopicId(0x0012_3456_789a_bcde_f000_0000_0000_00ff_u128.to_be_bytes());
+        let key = key_of(DELIVERY, "jobs", (topic, 120));
+        assert!(key.ends_with(b"jobs\0\x2400123456789abcdef0000000000000ff:120"));
+        assert_eq!(partition_of(&key), Some((topic, 120)));
     }
 }

@@ -3,7 +3,9 @@
 //! The count has a record of its own, which earlier releases skip. It is written in the batch of the state
 //! that has passed those records.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use highwater_wire::error::DecodeError;
 use highwater_wire::stored;
@@ -47,13 +49,20 @@ impl Removals {
 }
 
 impl Group {
-    /// The committed total of a partition.
-    pub(super) fn removed(&self, partition: Address) -> i64 {
-        let slot = self
-            .consumer_records
-            .get(&key_of(REMOVALS, &self.id, partition)[..]);
-        let stored = slot.and_then(|it| Removals::decode(it.durable()?).ok());
-        stored.map_or(0, |it| it.total)
+    /// Few partitions have a count, so their readers walk the counts rather than the partitions.
+    fn removal_slots(&self) -> impl Iterator<Item = (Address, &Slot<Arc<[u8]>>)> {
+        let first = records::key(GroupKind::Share, REMOVALS, &self.id, "");
+        let bounds = (Bound::Included(&first[..]), Bound::Unbounded);
+        let records = self.consumer_records.range::<[u8], _>(bounds);
+        records.filter_map(|(key, slot)| Some((address_in(key, REMOVALS)?, slot)))
+    }
+
+    /// The committed totals of the partitions that have one.
+    pub(super) fn removed(&self) -> BTreeMap<Address, i64> {
+        let totals = self.removal_slots().filter_map(|(partition, slot)| {
+            Some((partition, Removals::decode(slot.durable()?).ok()?.total))
+        });
+        totals.collect()
     }
 
     /// Adds what a leader's save reports beyond its earlier ones.
@@ -84,13 +93,10 @@ impl Group {
         }
     }
 
-    /// Few partitions have a count, so this walks the counts rather than the partitions.
     pub(super) fn forget_removed(&self, batch: &mut Records, is_chosen: impl Fn(Address) -> bool) {
-        let first = records::key(GroupKind::Share, REMOVALS, &self.id, "");
-        let bounds = (Bound::Included(&first[..]), Bound::Unbounded);
-        for (key, slot) in self.consumer_records.range::<[u8], _>(bounds) {
-            if address_in(key, REMOVALS).is_some_and(&is_chosen) && slot.latest().is_some() {
-                batch.consumer(&self.id, key, None);
+        for (partition, slot) in self.removal_slots() {
+            if is_chosen(partition) && slot.latest().is_some() {
+                batch.consumer(&self.id, &key_of(REMOVALS, &self.id, partition), None);
             }
         }
     }

@@ -151,9 +151,10 @@ impl Group {
         batch: &mut Records,
     ) -> bool {
         let heirs = BTreeSet::from_iter(topics).into_iter().filter_map(|topic| {
-            let name = turn.topics.names.get(&topic)?;
+            let name = turn.topics.names.get(&topic);
+            let name = name.filter(|it| self.recall(it).is_none())?;
             self.inheritance(topic, turn.topics.partitions_of(topic))?;
-            self.recall(name).is_none().then_some(&**name)
+            Some(&**name)
         });
         assert!(
             batch.is_empty(),

@@ -95,7 +95,7 @@ fn committable(
         .inspect_err(|code| refused.extend(topic.partitions.iter().map(|_| *code)))
         .ok()?;
     let origin = super::mirrors::origin(access, &entry.name);
-    let mut offsets = Vec::new();
+    let mut offsets = Vec::with_capacity(topic.partitions.len());
     for requested in topic.partitions.iter() {
         if !entry.has_partition(requested.partition_index) {
             refused.push(ErrorCode::UnknownTopicOrPartition);
