@@ -85,6 +85,29 @@ impl GroupAnswer {
         }
     }
 
+    /// The partitions or members that it lists.
+    #[must_use]
+    pub fn entries(&self) -> usize {
+        match self {
+            GroupAnswer::Commit(topics) | GroupAnswer::DeleteOffsets { topics, .. } => {
+                topics.iter().map(|it| it.partitions.len()).sum()
+            }
+            GroupAnswer::FetchOffsets(found) => found.topics.iter().map(|(_, it)| it.len()).sum(),
+            GroupAnswer::Share(result) => result.as_ref().map_or(0, ShareStates::len),
+            GroupAnswer::Join(join) => join.members.len(),
+            GroupAnswer::Leave { members, .. } => members.len(),
+            GroupAnswer::Describe(group) => group.members.len(),
+            GroupAnswer::DescribeConsumers(result) => {
+                result.as_ref().map_or(0, |it| it.members.len())
+            }
+            GroupAnswer::Sync(_)
+            | GroupAnswer::Heartbeat(_)
+            | GroupAnswer::ConsumerHeartbeat(_)
+            | GroupAnswer::List { .. }
+            | GroupAnswer::Delete(_) => 0,
+        }
+    }
+
     /// A group that does not exist has no members to leave it; any other error is the group's.
     fn left_nothing(members: &[LeavingMember], error: ErrorCode) -> GroupAnswer {
         if error != ErrorCode::UnknownMemberId {
@@ -277,6 +300,6 @@ pub struct DescribedMember {
     pub instance: Option<String>,
     pub client_id: String,
     pub client_host: String,
-    pub metadata: Vec<u8>,
+    pub metadata: Arc<[u8]>,
     pub assignment: Vec<u8>,
 }

@@ -153,12 +153,13 @@ impl Member {
 
     /// As DescribeGroups shows it; `protocol` is the one in force, if the group is stable.
     pub(crate) fn described(&self, id: &str, protocol: Option<&str>) -> DescribedMember {
+        let metadata = protocol.and_then(|name| self.shared_metadata(name));
         DescribedMember {
             member: id.to_owned(),
             instance: self.instance.clone(),
             client_id: self.client_id.clone(),
             client_host: self.client_host.clone(),
-            metadata: protocol.map_or_else(Vec::new, |name| self.metadata(name).to_vec()),
+            metadata: metadata.cloned().unwrap_or_default(),
             assignment: protocol.map_or_else(Vec::new, |_| self.assignment.clone()),
         }
     }

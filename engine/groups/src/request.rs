@@ -103,6 +103,37 @@ impl GroupRequest {
         }
     }
 
+    /// The partitions or members that it lists.
+    #[must_use]
+    pub fn entries(&self) -> usize {
+        match self {
+            GroupRequest::Commit(commit) | GroupRequest::CommitInTransaction(_, commit) => {
+                commit.offsets.iter().map(|(_, it)| it.len()).sum()
+            }
+            GroupRequest::FetchOffsets {
+                topics: Some(topics),
+                ..
+            }
+            | GroupRequest::DeleteOffsets { topics, .. } => {
+                topics.iter().map(|(_, it)| it.len()).sum()
+            }
+            GroupRequest::Sync(sync) => sync.assignments.len(),
+            GroupRequest::Leave { members, .. } => members.len(),
+            GroupRequest::Share(_, it) if let ShareCommand::Reset(offsets, _) = &**it => {
+                offsets.len()
+            }
+            GroupRequest::Join(_)
+            | GroupRequest::Heartbeat(_)
+            | GroupRequest::ConsumerHeartbeat(_)
+            | GroupRequest::List { .. }
+            | GroupRequest::Describe { .. }
+            | GroupRequest::DescribeConsumers { .. }
+            | GroupRequest::FetchOffsets { topics: None, .. }
+            | GroupRequest::Share(..)
+            | GroupRequest::Delete { .. } => 0,
+        }
+    }
+
     /// The group it is about; empty for List.
     #[must_use]
     pub fn group(&self) -> &str {

@@ -66,6 +66,14 @@ pub trait Coordinator: Sized + 'static {
     fn ends_shared_wait(_response: &Self::Response) -> bool {
         false
     }
+    /// Whether a request has so many entries that decoding and handling it are a slice each.
+    fn is_wide_request(_request: &Self::Request) -> bool {
+        false
+    }
+    /// The same for producing and encoding a response.
+    fn is_wide_response(_response: &Self::Response) -> bool {
+        false
+    }
     /// The transaction in which a request writes. The host verifies it first.
     fn claim_of(_request: &Self::Request) -> Option<&Claim> {
         None
@@ -199,6 +207,9 @@ pub struct Host<C: Coordinator> {
     by_sender: BTreeSet<(CoreId, u64, Key)>,
     /// Responses that wait for a [`requests::Mail::SendSlice`]. Connections bound them.
     unsent: VecDeque<(Ticket, C::Response)>,
+    /// This core's mail to itself, from a wide request on. It waits for a [`requests::Mail::OwnSlice`], and
+    /// connections bound it too.
+    own_mail: VecDeque<requests::Mail<C>>,
     /// The partitions that this core leads.
     logs: BTreeMap<u32, PendingWrites>,
     loads: Loads,
@@ -220,6 +231,7 @@ impl<C: Coordinator> Host<C> {
             pending: Slab::default(),
             by_sender: BTreeSet::new(),
             unsent: VecDeque::new(),
+            own_mail: VecDeque::new(),
             logs: BTreeMap::new(),
             loads: Loads::default(),
             unverified: Vec::new(),

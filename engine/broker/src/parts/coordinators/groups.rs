@@ -36,6 +36,8 @@ pub type Groups = Host<GroupCoordinator>;
 /// The bytes of one group's members are at most the tail cache divided by this: they are one record,
 /// and its batch has to fit an append window beside those of other partitions.
 const GROUP_BYTES_SHARES: usize = 16;
+/// A request or response with more partitions or members is wide. So many take less than a slice.
+const NARROW_ENTRIES_MAX: usize = 256;
 
 impl Coordinator for GroupCoordinator {
     type Request = GroupRequest;
@@ -94,6 +96,14 @@ impl Coordinator for GroupCoordinator {
 
     fn ends_shared_wait(response: &GroupAnswer) -> bool {
         matches!(response, GroupAnswer::Join(_) | GroupAnswer::Sync(_))
+    }
+
+    fn is_wide_request(request: &GroupRequest) -> bool {
+        request.entries() > NARROW_ENTRIES_MAX
+    }
+
+    fn is_wide_response(response: &GroupAnswer) -> bool {
+        response.entries() > NARROW_ENTRIES_MAX
     }
 
     fn claim_of(request: &GroupRequest) -> Option<&Claim> {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use highwater_base::account::Account;
 use highwater_base::coordinator::Ticket;
+use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, ErrorCode, Now};
 
 use super::{Coordinator, Host, Input};
@@ -33,9 +34,15 @@ pub enum Mail<C: Coordinator> {
     SendSlice,
     /// From this same core: the next batches that have been read may be loaded.
     LoadSlice,
+    /// From this same core: its next wide request may be handled.
+    OwnSlice,
 }
 
 impl<C: Coordinator> Mail<C> {
+    fn is_wide(&self) -> bool {
+        matches!(self, Mail::Requests(_, parts, _) if parts.iter().any(|it| C::is_wide_request(&it.1)))
+    }
+
     /// This core gets the mail after it has served new inputs.
     pub(super) fn continue_later(self, cx: &mut HostContext<'_>) {
         cx.out
@@ -178,9 +185,30 @@ impl<C: Coordinator> Host<C> {
     }
 
     fn send(&mut self, cx: &mut HostContext<'_>, to: CoreId, mail: Mail<C>) {
-        match to == cx.core.id {
-            true => self.receive(cx, to, mail),
-            false => cx.out.mail(to, Message::Coordinator(Box::new(mail))),
+        if to != cx.core.id {
+            return cx.out.mail(to, Message::Coordinator(Box::new(mail)));
+        }
+        if (self.own_mail.is_empty() || mutant("B87")) && !mail.is_wide() {
+            return self.receive(cx, to, mail);
+        }
+
+        // Later mail waits too, as it would between two cores: a small commit must not overtake a wide one.
+        if self.own_mail.is_empty() {
+            Mail::<C>::OwnSlice.continue_later(cx);
+        }
+        self.own_mail.push_back(mail);
+    }
+
+    /// Handles one wide request, and the mail behind it up to the next one.
+    fn own_slice(&mut self, cx: &mut HostContext<'_>) {
+        let narrow = self.own_mail.iter().skip(1).take_while(|it| !it.is_wide());
+        let slice = Vec::from_iter(self.own_mail.drain(..=narrow.count()));
+        if !self.own_mail.is_empty() {
+            Mail::<C>::OwnSlice.continue_later(cx);
+        }
+
+        for mail in slice {
+            self.receive(cx, cx.core.id, mail);
         }
     }
 
@@ -205,6 +233,7 @@ impl<C: Coordinator> Host<C> {
             Mail::Responses(ticket, responses) => self.fill(cx, ticket, responses),
             Mail::SendSlice => self.send_slice(cx),
             Mail::LoadSlice => self.load_slice(cx),
+            Mail::OwnSlice => self.own_slice(cx),
             Mail::Forget(ticket) => {
                 let range =
                     (from, ticket, Key::FIRST)..(from, ticket.saturating_add(1), Key::FIRST);
@@ -274,7 +303,10 @@ impl<C: Coordinator> Host<C> {
     }
 
     fn send_slice(&mut self, cx: &mut HostContext<'_>) {
-        let count = self.unsent.len().min(SLICE_RESPONSES);
+        // A wide response is a slice of its own.
+        let next = self.unsent.iter().take(SLICE_RESPONSES);
+        let narrow = next.take_while(|(_, it)| !C::is_wide_response(it));
+        let count = narrow.count().max(1).min(self.unsent.len());
         for (ticket, response) in Vec::from_iter(self.unsent.drain(..count)) {
             self.respond(cx, ticket, response);
         }

@@ -40,7 +40,10 @@ impl<C: Coordinator> Host<C> {
         let is_burst = outputs.len() > SLICE_RESPONSES;
         while let Some(output) = outputs.pop_front() {
             match output {
-                Output::Answer(ticket, response) if is_burst && C::ends_shared_wait(&response) => {
+                Output::Answer(ticket, response)
+                    if is_burst && C::ends_shared_wait(&response)
+                        || C::is_wide_response(&response) =>
+                {
                     self.respond_later(cx, ticket, response)
                 }
                 Output::Answer(ticket, response) => self.respond(cx, ticket, response),

@@ -73,6 +73,12 @@ fn encode(to: Respond<'_>, replies: &Responses<ask::Join>) -> Encoded {
         members: Array::from(&members),
         ..Default::default()
     };
+
+    // The leader's response may have megabytes, which a growing buffer would copy again.
+    let listed = members
+        .iter()
+        .map(|it| it.member_id.len() + it.metadata.len());
+    to.bytes.reserve(listed.sum::<usize>() * 9 / 8);
     response.encode(to.version, to.bytes)
 }
 

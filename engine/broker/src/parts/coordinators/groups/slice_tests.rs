@@ -13,7 +13,11 @@ use highwater_wire::list_groups::ListGroupsResponse;
 use highwater_wire::offset_fetch::{OffsetFetchRequest, OffsetFetchResponse};
 use highwater_wire::{ApiKey, Array};
 
-use super::tests::{FETCH, JOIN, commit, committed, fetch_body, group_on, join_body, node};
+use super::NARROW_ENTRIES_MAX;
+use super::tests::{
+    COMMIT, FETCH, JOIN, codes_of, commit, commit_body, committed, fetch_body, group_on, join_body,
+    node,
+};
 use crate::testing::TestNode;
 
 /// More than a page for each of two cores, in alphabetical order.
@@ -138,6 +142,46 @@ fn the_offsets_of_a_wide_group_are_complete_in_the_versions_with_one_group() {
         let found = rows.map(|it| (it.partition_index, it.committed_offset));
         assert!(found.eq(offsets.repeat(2)), "version {version}");
     }
+}
+
+/// A node of one core, and a commit of offset 1 that is just wide.
+fn node_and_wide_commit() -> (TestNode, Vec<u8>) {
+    let node = TestNode::new(1, &[("orders", 300), (OFFSETS_TOPIC, 1)]);
+    let offsets = Vec::from_iter((0..=NARROW_ENTRIES_MAX as i32).map(|it| (it, 1)));
+    (node, commit_body("wide", "orders", &offsets))
+}
+
+#[test]
+fn a_wide_commit_takes_a_later_slice_and_is_not_overtaken() {
+    let (mut node, wide) = node_and_wide_commit();
+    let small = |offset| commit_body("wide", "orders", &[(0, offset)]);
+    let client = node.connect(0);
+
+    node.request(0, client, ApiKey::OffsetCommit, COMMIT, &wide);
+    assert_eq!(node.shard(0).coordinators.groups.requests_waiting(), 0);
+    for body in [small(2), wide, small(3)] {
+        node.request(0, client, ApiKey::OffsetCommit, COMMIT, &body);
+    }
+    node.settle();
+
+    let responses = node.answers(0, client, ApiKey::OffsetCommit, COMMIT);
+    let codes = Vec::from_iter(responses.iter().map(|it| codes_of(it)));
+    let all = [0; NARROW_ENTRIES_MAX + 1];
+    assert_eq!(codes, [&all[..], &[0], &all, &[0]]);
+    let found = committed(&mut node, client, &["wide"]);
+    assert_eq!(found, [("wide".to_owned(), 0, 3)]);
+}
+
+#[test]
+fn a_wide_commit_whose_client_leaves_before_its_slice_leaves_no_request_behind() {
+    let (mut node, wide) = node_and_wide_commit();
+    let client = node.connect(0);
+    node.request(0, client, ApiKey::OffsetCommit, COMMIT, &wide);
+    node.disconnect(0, client);
+    node.settle();
+
+    let groups = &node.shard(0).coordinators.groups;
+    assert_eq!((groups.requests_indexed(), groups.gathers_open()), (0, 0));
 }
 
 #[test]

@@ -29,7 +29,7 @@ use crate::parts::host::requests::Ask;
 use crate::testing::TestNode;
 
 pub(crate) const OFFSETS_PARTITIONS: u32 = 4;
-const COMMIT: i16 = 8;
+pub(super) const COMMIT: i16 = 8;
 pub(crate) const FETCH: i16 = 8;
 pub(super) const JOIN: i16 = 3;
 
@@ -48,7 +48,7 @@ pub(crate) fn group_on(core: u32) -> String {
     names.into_iter().find(on).expect("hashes go round")
 }
 
-fn commit_body(group: &str, topic: &str, offsets: &[(i32, i64)]) -> Vec<u8> {
+pub(super) fn commit_body(group: &str, topic: &str, offsets: &[(i32, i64)]) -> Vec<u8> {
     let partitions: Vec<OffsetCommitRequestPartition<'_>> = offsets
         .iter()
         .map(
@@ -75,7 +75,7 @@ fn commit_body(group: &str, topic: &str, offsets: &[(i32, i64)]) -> Vec<u8> {
     body
 }
 
-fn codes_of(body: &[u8]) -> Vec<i16> {
+pub(super) fn codes_of(body: &[u8]) -> Vec<i16> {
     let response = OffsetCommitResponse::parse(COMMIT, body).expect("decodes");
     let topics = response.topics.iter();
     topics
