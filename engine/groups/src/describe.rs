@@ -110,9 +110,22 @@ impl<'a> GroupView<'a> {
 
     /// Its committed offsets that readers may see.
     pub fn offsets(&self) -> impl Iterator<Item = CommittedEntry<'a>> + use<'a> {
+        self.offsets_from("", i32::MIN)
+    }
+
+    /// The same from a partition on, in the order of topics and numbers.
+    pub fn offsets_from<'b>(
+        &self,
+        first_topic: &'b str,
+        first_partition: i32,
+    ) -> impl Iterator<Item = CommittedEntry<'a>> + use<'a, 'b> {
         let (group, here) = (self.group, self.here);
-        let topics = group.offsets.iter();
-        let slots = topics.flat_map(|(topic, slots)| slots.iter().map(move |slot| (topic, slot)));
+        let bounds = (Bound::Included(first_topic), Bound::Unbounded);
+        let slots = (group.offsets.range::<str, _>(bounds)).flat_map(move |(topic, slots)| {
+            let is_first = **topic == *first_topic;
+            let from = if is_first { first_partition } else { i32::MIN };
+            slots.range(from..).map(move |slot| (topic, slot))
+        });
         slots.filter_map(move |(topic, (partition, slot))| {
             slot.durable().map(|stored| CommittedEntry {
                 group: &group.id,

@@ -116,7 +116,8 @@ impl Shard {
         }
     }
 
-    fn answer_in_one_slice(&mut self, now: Now, open: OpenQuestion, out: &mut Outbox<Message>) {
+    /// The first slice of a question without a draft, and for most of them the only one.
+    fn begin_answer(&mut self, now: Now, open: OpenQuestion, out: &mut Outbox<Message>) {
         let groups = &self.coordinators.groups;
         let answer = match &open.question {
             Question::Inspect(question) => match self.inspect(now, question) {
@@ -165,7 +166,7 @@ impl Shard {
                 return self.queries.look_up_timestamps(core, asked, &records, out);
             }
         };
-        open.answer(answer);
+        self.questions.answer_or_continue(open, answer);
     }
 
     fn core_figures(&mut self, now: Now, gauges: &CoreGauges) -> CoreFigures {

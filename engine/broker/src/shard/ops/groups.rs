@@ -1,7 +1,7 @@
 //! The consumer groups of this core, as the operations thread sees them.
 
 use highwater_base::CoreId;
-use highwater_groups::GroupView;
+use highwater_groups::{CommittedEntry, GroupView};
 use highwater_ops::figures::{
     BoundFigure, BoundScope, CommittedOffset, CoordinatorFigures, GroupDetail, GroupFigures,
     GroupPlace, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures, OFFSETS_LISTED_MAX, QueueFigures,
@@ -13,6 +13,24 @@ use crate::parts::coordinators::groups::Groups;
 
 /// Listing a group takes about as long as looking at this many offsets.
 const OFFSETS_PER_GROUP: usize = 8;
+/// One slice lists so many offsets of a group.
+const SLICE_OFFSETS: usize = 1024;
+
+fn listed(entry: CommittedEntry<'_>) -> CommittedOffset {
+    CommittedOffset {
+        topic: entry.topic.to_owned(),
+        partition: entry.partition.unsigned_abs(),
+        offset: entry.offset,
+        is_uncertain: entry.is_uncertain,
+        ..CommittedOffset::default()
+    }
+}
+
+/// Whether the first slice of a group may have left offsets for [`Groups::add_offsets`].
+pub(super) fn lacks_offsets(figures: &GroupFigures) -> bool {
+    let last = figures.committed.last();
+    figures.committed.len() == SLICE_OFFSETS && last.is_some_and(|it| it.queue.is_none())
+}
 
 impl Groups {
     /// The coordinator's own numbers.
@@ -94,7 +112,10 @@ impl Groups {
                 page.groups.push(figures);
             }
             looked_at += 1;
-            if looked_at >= groups_max || offsets >= offsets_max {
+
+            // Later slices complete only the last group of a page.
+            let is_cut = page.groups.last().is_some_and(lacks_offsets);
+            if looked_at >= groups_max || offsets >= offsets_max || is_cut {
                 page.next = Some(GroupPlace {
                     partition: view.partition,
                     group: summary.group.to_owned(),
@@ -142,6 +163,25 @@ impl Groups {
         Some(Self::figures_of(core, view, GroupDetail::Members))
     }
 
+    /// Lists the next offsets of a group, and returns whether further ones may follow.
+    pub(super) fn add_offsets(&self, figures: &mut GroupFigures) -> bool {
+        // The group may have been deleted, or have moved, since the last slice.
+        let view = self.coordinator().group_named(&figures.group);
+        let Some((view, last)) = view.zip(figures.committed.last()) else {
+            return false;
+        };
+
+        let before = figures.committed.len();
+        let (topic, next) = (
+            last.topic.clone(),
+            (last.partition as i32).saturating_add(1),
+        );
+        let room = SLICE_OFFSETS.min(OFFSETS_LISTED_MAX - before);
+        let offsets = view.offsets_from(&topic, next).take(room);
+        figures.committed.extend(offsets.map(listed));
+        figures.committed.len() == before + SLICE_OFFSETS
+    }
+
     fn figures_of(core: CoreId, view: GroupView<'_>, detail: GroupDetail) -> GroupFigures {
         let summary = view.summary();
         let members = match detail {
@@ -154,14 +194,7 @@ impl Groups {
             client_id: member.client_id.to_owned(),
             client_host: member.client_host.to_owned(),
         });
-        let committed = view.offsets().take(OFFSETS_LISTED_MAX);
-        let committed = committed.map(|entry| CommittedOffset {
-            topic: entry.topic.to_owned(),
-            partition: entry.partition.unsigned_abs(),
-            offset: entry.offset,
-            is_uncertain: entry.is_uncertain,
-            ..CommittedOffset::default()
-        });
+        let committed = view.offsets().take(SLICE_OFFSETS).map(listed);
         let queues = view
             .queues()
             .take(OFFSETS_LISTED_MAX)

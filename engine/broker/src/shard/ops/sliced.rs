@@ -8,13 +8,14 @@ use std::ops::Range;
 
 use highwater_base::{Now, TopicId};
 use highwater_meta::Topic;
-use highwater_ops::figures::TopicFigures;
+use highwater_ops::figures::{GroupFigures, TopicFigures};
 use highwater_ops::inspection::{Found, Inspect};
 use highwater_ops::{Answer, OpenQuestion, Question};
 use highwater_port::{ConnectionId, CoreGauges, Outbox};
 use highwater_store::LogId;
 
 use super::damage::{damage_of, damage_of_metadata};
+use super::groups::lacks_offsets;
 use crate::base::message::Message;
 use crate::base::partition_table::Owner;
 use crate::core::Core;
@@ -35,6 +36,32 @@ struct Draft {
     partitions: VecDeque<(TopicId, Range<u32>)>,
     /// With the bytes in their send queues.
     connections: VecDeque<(ConnectionId, usize)>,
+    /// Whether the last group of the answer may have further offsets.
+    lacks_offsets: bool,
+}
+
+fn last_group(answer: &mut Answer) -> Option<&mut GroupFigures> {
+    if let Answer::Groups(page) = answer {
+        return page.groups.last_mut();
+    }
+    let Answer::Group(group) = answer else {
+        return None;
+    };
+    group.as_mut()
+}
+
+impl Questions {
+    /// Sends an answer, unless it ends with a wide group.
+    pub(super) fn answer_or_continue(&mut self, open: OpenQuestion, mut answer: Answer) {
+        if !last_group(&mut answer).is_some_and(|it| lacks_offsets(it)) {
+            return open.answer(answer);
+        }
+        let draft = Draft {
+            lacks_offsets: true,
+            ..Draft::new(answer, [])
+        };
+        self.0.push_back((open, Some(draft)));
+    }
 }
 
 impl Draft {
@@ -46,7 +73,12 @@ impl Draft {
                 .map(|it| (it.id, 0..it.partitions))
                 .collect(),
             connections: VecDeque::new(),
+            lacks_offsets: false,
         }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.partitions.is_empty() && self.connections.is_empty() && !self.lacks_offsets
     }
 }
 
@@ -100,11 +132,14 @@ impl Shard {
     /// [`Message::OpsSlice`] has arrived.
     pub(crate) fn step_questions(&mut self, now: Now, out: &mut Outbox<Message>) {
         match self.questions.0.pop_front().expect("it has asked for this") {
-            (open, None) => self.answer_in_one_slice(now, open, out),
+            (open, None) => self.begin_answer(now, open, out),
             (open, Some(mut draft)) => {
                 self.add_partitions(now, &open.question, &mut draft);
                 self.add_connections(&mut draft);
-                match draft.partitions.is_empty() && draft.connections.is_empty() {
+                if let Some(group) = last_group(&mut draft.answer) {
+                    draft.lacks_offsets = self.coordinators.groups.add_offsets(group);
+                }
+                match draft.is_complete() {
                     true => open.answer(draft.answer),
                     false => self.questions.0.push_back((open, Some(draft))),
                 }
@@ -116,7 +151,7 @@ impl Shard {
         }
     }
 
-    /// `None` for a question that takes one slice.
+    /// `None` for a question that [`Shard::begin_answer`] takes.
     fn draft(&self, gauges: &CoreGauges, question: &Question) -> Option<Draft> {
         let core = &self.core;
         Some(match question {

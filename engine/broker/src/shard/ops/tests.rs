@@ -2,7 +2,9 @@
 
 use highwater_groups::{OFFSETS_TOPIC, offsets_partition};
 use highwater_ops::figures::slow::SlowRequest;
-use highwater_ops::figures::{CoreFigures, GroupDetail, GroupPlace, GroupsPage, NextRecord};
+use highwater_ops::figures::{
+    CoreFigures, GroupDetail, GroupPlace, GroupsPage, NextRecord, OFFSETS_LISTED_MAX,
+};
 use highwater_ops::{Answer, OpenQuestion, Question};
 use highwater_port::{Command, CoreGauges, Outbox, Service};
 use highwater_wire::offset_commit::{
@@ -12,6 +14,7 @@ use highwater_wire::records::RecordBatchBuilder;
 use highwater_wire::{ApiKey, Array};
 
 use crate::base::message::Message;
+use crate::parts::coordinators::groups;
 use crate::test_shard::batch;
 use crate::testing::{PRODUCE_TIMEOUT_MS, TestNode};
 
@@ -138,6 +141,32 @@ fn one_group_is_told_by_the_core_that_coordinates_it_with_its_offsets() {
         if let Some(group) = group {
             assert_eq!((group.committed_count, group.committed[0].offset), (1, 17));
         }
+    }
+}
+
+#[test]
+fn a_wide_group_lists_each_offset_once_up_to_the_limit() {
+    let topics = [("a", 1024), ("b", 1500), ("c", 8000), (OFFSETS_TOPIC, 1)];
+    let mut node = TestNode::new(1, &topics);
+    let client = node.connect(0);
+    let mut expected = Vec::new();
+
+    for (topic, partitions) in &topics[..3] {
+        let offsets = Vec::from_iter((0..*partitions as i32).map(|it| (it, i64::from(it))));
+        for some in offsets.chunks(1000) {
+            groups::tests::commit(&mut node, client, "wide", topic, some);
+        }
+        expected.extend((0..*partitions).map(|it| (*topic, it, i64::from(it))));
+
+        let group = "wide".to_owned();
+        let Answer::Group(Some(one)) = ask(&mut node, 0, Question::Group { group }) else {
+            panic!("not a group");
+        };
+        let listed = one.committed.iter();
+        let listed = Vec::from_iter(listed.map(|it| (&*it.topic, it.partition, it.offset)));
+        assert_eq!(listed, expected[..expected.len().min(OFFSETS_LISTED_MAX)]);
+        assert_eq!(one.committed_count, expected.len() as u64);
+        assert_eq!(page(&mut node, None, GroupDetail::Offsets).groups, [one]);
     }
 }
 
