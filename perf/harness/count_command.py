@@ -9,7 +9,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from kit.binary import ROOT, target_dir
+from kit.binary import DIST_BUILD, ROOT, target_dir
 
 from . import history, instructions
 from .callgrind import CountFailed, run_piece
@@ -110,7 +110,7 @@ def toolchain(valgrind):
 
 def build(is_short):
     """Builds the program that has the pieces, as the broker is built; returns where it is."""
-    command = ["cargo", "build", "--profile=dist", "--quiet", "-p", PACKAGE]
+    command = ["cargo", *DIST_BUILD.split(), "--quiet"]
     if is_short:
         # The tests' own command, because other packages would select other features.
         command = ["cargo", "test", "--profile=quick", "--quiet", "--workspace", "--no-run"]

@@ -6,7 +6,7 @@ import sys
 import time
 from pathlib import Path
 
-from kit.binary import ROOT
+from kit.binary import DIST_BUILD, ROOT
 from kit.machine import raise_open_files
 
 # Above this share of busy CPU time by others a figure says little.
@@ -26,8 +26,8 @@ def say(text):
 
 
 def build():
-    """Builds both binaries as packages have them."""
-    command = ["cargo", "build", "--profile=dist", "-p", "highwater-floor", "-p", "highwater-node"]
+    """Builds the broker as packages have it, and the programs that measure it."""
+    command = ["cargo", *DIST_BUILD.split()]
     say("building: " + " ".join(command))
     result = subprocess.run(command, cwd=ROOT, stdout=sys.stderr, check=False)
     if result.returncode != 0:

@@ -5,6 +5,12 @@ import os
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+# Arguments of cargo. Each set of packages has other features, and the C library turns some on. With
+# it, this builds the very binary that scripts/package ships.
+DIST_BUILD = (
+    "build --profile dist --package highwater-node --package highwater-c "
+    "--package highwater-floor --package highwater-perf-micro"
+)
 
 
 def target_dir():

@@ -9,7 +9,7 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from kit import bucket, hosts, kerberos, packages, stores
+from kit import binary, bucket, hosts, kerberos, packages, stores
 from kit.binary import ROOT
 from kit.refused_calls import SYS_IO_URING_SETUP
 
@@ -192,11 +192,7 @@ LAST_RELEASE = "9ba6fd54"
 
 # With all tests, so that nothing is built twice: each set of packages has other features.
 QUICK_BUILD = Build("test --profile quick --workspace --no-run")
-# The C library turns features on. With it, this is the very binary that scripts/package ships.
-DIST_BUILD = Build(
-    "build --profile dist --package highwater-node --package highwater-c "
-    "--package highwater-floor --package highwater-perf-micro"
-)
+DIST_BUILD = Build(binary.DIST_BUILD)
 
 ROOT_USER, ROOT_ALREADY, RING = Root(), RootAlready(), Ring()
 # For `kit.hosts`. It needs ROOT_USER too.
