@@ -189,6 +189,8 @@ def test_a_failover_runs_in_slices(cluster):
         ((busiest, _),) = Counter(leaders(nodes[1])).most_common(1)
         meter.longest_ns.value = 0
         nodes[busiest].kill()
+        # Clients ask for the new leaders at once.
+        leaders(nodes[busiest % 3 + 1])
         time.sleep(FAILOVER_SECONDS)
         found.append(meter.longest_ns.value / 1e6)
 

@@ -6,7 +6,7 @@
 //! If one is lost, the response waits a limited time for the new leaders; otherwise librdkafka would ask
 //! again only a second later. Other requests of the connection do not wait.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::{NodeId, Now};
 use highwater_replication::Contact;
@@ -22,6 +22,9 @@ const PING_MS: u64 = 100;
 /// Bytes of requests that are held at most; further ones are answered at once.
 const HELD_BYTES_MAX: usize = 16 << 20;
 
+/// Whether a request names a partition without a leader. `None` if it names too many to check.
+type LacksLeader = fn(&Core, &HeldRequest) -> Option<bool>;
+
 /// A request, and how its API looks at it.
 #[derive(Debug)]
 struct Held {
@@ -31,7 +34,7 @@ struct Held {
     question: u64,
     answers_until_ns: u64,
     is_answered: bool,
-    lacks_leader: fn(&Core, &HeldRequest) -> bool,
+    lacks_leader: LacksLeader,
     respond: fn(&mut Context<'_>, &HeldRequest),
 }
 
@@ -40,6 +43,8 @@ struct Held {
 pub(crate) struct Routing {
     /// New leaders are expected until then.
     until_ns: u64,
+    /// The nodes that have registered a new process within that time.
+    restarted: BTreeSet<NodeId>,
     held: Vec<Held>,
     held_bytes: usize,
     /// The last question to the other nodes, and what each has answered.
@@ -53,9 +58,25 @@ pub(crate) struct Routing {
 
 impl Routing {
     /// A node was lost.
-    pub fn expect_leaders(&mut self, now: Now) {
+    fn expect_leaders(&mut self, now: Now) {
+        if now.reached(self.until_ns) {
+            self.restarted.clear();
+        }
         self.until_ns = now.plus_ms(ELECTION_MS);
         self.has_news = true;
+    }
+
+    /// A node has registered. The partitions that its previous process led are about to get leaders.
+    pub fn registered(&mut self, now: Now, node: NodeId) {
+        self.expect_leaders(now);
+        self.restarted.insert(node);
+    }
+
+    /// Whether a lost or restarted node is still the leader of any partition that can get another.
+    fn is_electing(&self, core: &Core) -> bool {
+        let lost = core.cluster.iter().flat_map(|view| view.lost.keys());
+        lost.chain(&self.restarted)
+            .any(|node| core.image.cluster.leads_replaceably(*node))
     }
 
     /// This node will not hear of any.
@@ -130,7 +151,7 @@ impl Routing {
         &mut self,
         cx: &mut Context<'_>,
         arrived: &Arrived<'_>,
-        lacks_leader: fn(&Core, &HeldRequest) -> bool,
+        lacks_leader: LacksLeader,
         respond: fn(&mut Context<'_>, &HeldRequest),
     ) -> bool {
         let Some(view) = &cx.core.cluster else {
@@ -189,7 +210,10 @@ impl Routing {
         for mut held in std::mem::take(&mut self.held) {
             held.is_answered |= answered.is_none_or(|answered| answered >= held.question)
                 || now.reached(held.answers_until_ns);
-            let waits = expects_leaders && (held.lacks_leader)(cx.core, &held.request);
+            // A long request very likely names a partition of every node.
+            let waits = expects_leaders
+                && (held.lacks_leader)(cx.core, &held.request)
+                    .unwrap_or_else(|| self.is_electing(cx.core));
             if !held.is_answered || waits {
                 self.held.push(held);
                 continue;
@@ -203,11 +227,13 @@ impl Routing {
 #[cfg(test)]
 mod tests {
     use highwater_port::MemoryHost;
+    use highwater_store::StoreConfig;
     use highwater_wire::ApiKey;
 
     use super::*;
     use crate::base::cluster_view::ClusterView;
     use crate::shard::Shard;
+    use crate::test_shard::TestShard;
     use crate::testing::TestNode;
 
     const VERSION: i16 = 4;
@@ -248,5 +274,29 @@ mod tests {
         assert_eq!(answers(false, &is_lost), (None, 0), "others lead soon");
         let is_late = |shard: &mut Shard, _| shard.owners.routing.stop_expecting();
         assert_eq!(answers(false, &is_late), (None, 1));
+    }
+
+    #[test]
+    fn a_long_request_waits_while_a_lost_or_restarted_node_leads() {
+        let mut test = TestShard::new(StoreConfig::default());
+        test.join_cluster(&[1, 2]);
+        let (core, now) = (&mut test.shard.core, Now::default());
+        let mut routing = Routing::default();
+
+        core.cluster_view().lose(now, NodeId(3));
+        routing.registered(now, NodeId(3));
+        assert!(!routing.is_electing(core), "it leads nothing");
+
+        routing.registered(now, NodeId(2));
+        assert!(routing.is_electing(core));
+
+        let later = Now {
+            monotonic_ns: now.plus_ms(ELECTION_MS),
+            ..now
+        };
+        routing.expect_leaders(later);
+        assert!(!routing.is_electing(core), "that restart is long ago");
+        core.cluster_view().lose(later, NodeId(2));
+        assert!(routing.is_electing(core));
     }
 }

@@ -56,23 +56,22 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     Ok(())
 }
 
-/// Whether a partition that a request asks for has no leader because a node was lost.
-fn lacks_leader(core: &Core, held: &HeldRequest) -> bool {
+/// Whether a partition that a request asks for has no leader because a node was lost. `None` for a long
+/// request, because this runs again after each election.
+fn lacks_leader(core: &Core, held: &HeldRequest) -> Option<bool> {
     let decoded = held.decode(MetadataRequest::parse);
-    // This runs again after each election. A long request very likely has a partition of every node.
     if sliced::is_long(core, named(held.request.version, &decoded)) {
-        let mut lost = core.cluster.iter().flat_map(|view| view.lost.keys());
-        return lost.any(|node| core.image.cluster.leads_replaceably(*node));
+        return None;
     }
 
     let rows = permitted_rows(core, &held.request, &decoded);
     let topics = rows.iter().filter_map(|row| row.topic);
-    topics
-        .flat_map(|topic| (0..topic.partitions).map(move |partition| (topic, partition)))
-        .any(|(topic, partition)| {
-            let is_led = core.leading_broker(topic, partition).is_some();
-            !is_led && !core.offline.has(topic.id, partition)
-        })
+    let mut partitions =
+        topics.flat_map(|topic| (0..topic.partitions).map(move |partition| (topic, partition)));
+    Some(partitions.any(|(topic, partition)| {
+        let is_led = core.leading_broker(topic, partition).is_some();
+        !is_led && !core.offline.has(topic.id, partition)
+    }))
 }
 
 fn respond_held(cx: &mut Context<'_>, held: &HeldRequest) {

@@ -131,9 +131,8 @@ fn handle_call(
 
 /// One metadata record has been applied to the image.
 pub(super) fn handle_metadata(owners: &mut Owners, cx: &mut Context<'_>, applied: Applied) {
-    if let image::Effect::Cluster(_, Some(Change::Registered(_))) = applied.effect {
-        // The partitions that the node's previous process led are about to get leaders.
-        owners.routing.expect_leaders(cx.now);
+    if let image::Effect::Cluster(_, Some(Change::Registered(node))) = applied.effect {
+        owners.routing.registered(cx.now, node);
     }
     owners
         .replicas
