@@ -54,7 +54,10 @@ impl Group {
         let first = records::key(GroupKind::Share, REMOVALS, &self.id, "");
         let bounds = (Bound::Included(&first[..]), Bound::Unbounded);
         let records = self.consumer_records.range::<[u8], _>(bounds);
-        records.filter_map(|(key, slot)| Some((address_in(key, REMOVALS)?, slot)))
+        // A key begins with its kind.
+        let kind = first.first_chunk::<2>().copied();
+        let counts = records.take_while(move |(key, _)| key.first_chunk().copied() == kind);
+        counts.filter_map(|(key, slot)| Some((address_in(key, REMOVALS)?, slot)))
     }
 
     /// The committed totals of the partitions that have one.
