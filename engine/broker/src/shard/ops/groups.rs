@@ -163,13 +163,11 @@ impl Groups {
         Some(Self::figures_of(core, view, GroupDetail::Members))
     }
 
-    /// Lists the next offsets of a group, and returns whether further ones may follow.
-    pub(super) fn add_offsets(&self, figures: &mut GroupFigures) -> bool {
-        // The group may have been deleted, or have moved, since the last slice.
-        let view = self.coordinator().group_named(&figures.group);
-        let Some((view, last)) = view.zip(figures.committed.last()) else {
-            return false;
-        };
+    /// Lists the next offsets of a group, and returns whether further ones may follow. `None` if the group
+    /// has been deleted, or has moved, since the last slice.
+    pub(super) fn add_offsets(&self, figures: &mut GroupFigures) -> Option<bool> {
+        let view = self.coordinator().group_named(&figures.group)?;
+        let last = figures.committed.last().expect("the first slice was full");
 
         let before = figures.committed.len();
         let (topic, next) = (
@@ -179,7 +177,7 @@ impl Groups {
         let room = SLICE_OFFSETS.min(OFFSETS_LISTED_MAX - before);
         let offsets = view.offsets_from(&topic, next).take(room);
         figures.committed.extend(offsets.map(listed));
-        figures.committed.len() == before + SLICE_OFFSETS
+        Some(figures.committed.len() == before + SLICE_OFFSETS)
     }
 
     fn figures_of(core: CoreId, view: GroupView<'_>, detail: GroupDetail) -> GroupFigures {

@@ -136,9 +136,7 @@ impl Shard {
             (open, Some(mut draft)) => {
                 self.add_partitions(now, &open.question, &mut draft);
                 self.add_connections(&mut draft);
-                if let Some(group) = last_group(&mut draft.answer) {
-                    draft.lacks_offsets = self.coordinators.groups.add_offsets(group);
-                }
+                self.add_offsets(&mut draft);
                 match draft.is_complete() {
                     true => open.answer(draft.answer),
                     false => self.questions.0.push_back((open, Some(draft))),
@@ -228,6 +226,23 @@ impl Shard {
                     }
                 }
                 _ => unreachable!("no other draft has partitions"),
+            }
+        }
+    }
+
+    fn add_offsets(&self, draft: &mut Draft) {
+        let Some(group) = last_group(&mut draft.answer) else {
+            return;
+        };
+        let has_more = self.coordinators.groups.add_offsets(group);
+        draft.lacks_offsets = has_more == Some(true);
+
+        // The group has left this core. A part of its offsets would give a wrong lag.
+        if has_more.is_none() {
+            if let Answer::Groups(page) = &mut draft.answer {
+                page.groups.pop();
+            } else {
+                draft.answer = Answer::Group(None);
             }
         }
     }

@@ -15,6 +15,7 @@ use highwater_wire::{ApiKey, Array};
 
 use crate::base::message::Message;
 use crate::parts::coordinators::groups;
+use crate::parts::host::Input;
 use crate::test_shard::batch;
 use crate::testing::{PRODUCE_TIMEOUT_MS, TestNode};
 
@@ -168,6 +169,25 @@ fn a_wide_group_lists_each_offset_once_up_to_the_limit() {
         assert_eq!(one.committed_count, expected.len() as u64);
         assert_eq!(page(&mut node, None, GroupDetail::Offsets).groups, [one]);
     }
+}
+
+#[test]
+fn a_wide_group_that_leaves_between_two_slices_is_not_listed_in_part() {
+    let mut node = TestNode::new(1, &[("orders", 1500), (OFFSETS_TOPIC, 1)]);
+    let client = node.connect(0);
+    let offsets = Vec::from_iter((0..1500).map(|it| (it, 0)));
+    groups::tests::commit(&mut node, client, "wide", "orders", &offsets);
+
+    let group = "wide".to_owned();
+    let (asked, mut answer) = OpenQuestion::new(Question::Group { group });
+    let (now, mut out) = (node.now, Outbox::default());
+    let shard = node.shard(0);
+    shard.answer_ops(now, &CoreGauges::default(), asked, &mut out);
+    shard.step_questions(now, &mut out);
+    shard.coordinators.groups.step(now, Input::Resign(0));
+    shard.step_questions(now, &mut out);
+
+    assert!(matches!(answer.try_recv(), Ok(Answer::Group(None))));
 }
 
 #[test]
