@@ -20,6 +20,7 @@ use std::sync::Arc;
 use highwater_base::account::{Account, Accounts};
 use highwater_base::coordinator::{Output, Ticket, WriteId};
 use highwater_base::disk::DiskError;
+use highwater_base::mutants::mutant;
 use highwater_base::time::earliest;
 use highwater_base::transaction::{Claim, Marker, ProducerEpoch};
 use highwater_base::{BatchHeader, CoreId, Epoch, ErrorCode, Now, Offset};
@@ -207,8 +208,7 @@ pub struct Host<C: Coordinator> {
     by_sender: BTreeSet<(CoreId, u64, Key)>,
     /// Responses that wait for a [`requests::Mail::SendSlice`]. Connections bound them.
     unsent: VecDeque<(Ticket, C::Response)>,
-    /// This core's mail to itself, from a wide request on. It waits for a [`requests::Mail::OwnSlice`], and
-    /// connections bound it too.
+    /// This core's mail to itself, from a wide request on. It waits for a [`requests::Mail::OwnSlice`].
     own_mail: VecDeque<requests::Mail<C>>,
     /// The partitions that this core leads.
     logs: BTreeMap<u32, PendingWrites>,
@@ -278,6 +278,10 @@ impl<C: Coordinator> Host<C> {
             Event::Metadata(event) => {
                 if let MetadataEvent::TopicOpened(topic, logs) = event {
                     self.open(cx, topic, logs);
+                }
+                // A waiting commit was checked against this topic, and must not outlive it.
+                if matches!(event, MetadataEvent::TopicEnded(_)) && !mutant("B88") {
+                    self.receive_own_mail(cx, self.own_mail.len());
                 }
                 self.step(cx.now, Input::Metadata(event, cx.core));
                 self.drive(cx);

@@ -22,6 +22,8 @@ use crate::policies::calls::Caller;
 
 /// The responses of a rebalance that one turn sends. Each is a write to another socket.
 pub(super) const SLICE_RESPONSES: usize = 32;
+/// The mail of a core to itself that may wait. Connections do not bound it, because it outlives them.
+const OWN_MAIL_MAX: usize = 32;
 
 /// Between the hosts of two cores. A number beside a request or response is its index in the gather.
 pub enum Mail<C: Coordinator> {
@@ -197,18 +199,26 @@ impl<C: Coordinator> Host<C> {
             Mail::<C>::OwnSlice.continue_later(cx);
         }
         self.own_mail.push_back(mail);
+        if self.own_mail.len() > OWN_MAIL_MAX {
+            self.receive_own_mail(cx, 1);
+        }
     }
 
     /// Handles one wide request, and the mail behind it up to the next one.
     fn own_slice(&mut self, cx: &mut HostContext<'_>) {
         let narrow = self.own_mail.iter().skip(1).take_while(|it| !it.is_wide());
-        let slice = Vec::from_iter(self.own_mail.drain(..=narrow.count()));
+        self.receive_own_mail(cx, 1 + narrow.count());
         if !self.own_mail.is_empty() {
             Mail::<C>::OwnSlice.continue_later(cx);
         }
+    }
 
-        for mail in slice {
-            self.receive(cx, cx.core.id, mail);
+    /// Handles the oldest of this core's waiting mail, at most `count`.
+    pub(super) fn receive_own_mail(&mut self, cx: &mut HostContext<'_>, count: usize) {
+        for _ in 0..count {
+            if let Some(mail) = self.own_mail.pop_front() {
+                self.receive(cx, cx.core.id, mail);
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 
 use highwater_base::coordinator::LIST_PAGE_KEYS;
 use highwater_groups::OFFSETS_TOPIC;
-use highwater_port::{ConnectionId, FrameVerdict};
+use highwater_port::{ConnectionId, FrameVerdict, MemoryHost};
 use highwater_wire::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
 };
@@ -18,6 +18,7 @@ use super::tests::{
     COMMIT, FETCH, JOIN, codes_of, commit, commit_body, committed, fetch_body, group_on, join_body,
     node,
 };
+use crate::parts::host::{Event, MetadataEvent};
 use crate::testing::TestNode;
 
 /// More than a page for each of two cores, in alphabetical order.
@@ -182,6 +183,32 @@ fn a_wide_commit_whose_client_leaves_before_its_slice_leaves_no_request_behind()
 
     let groups = &node.shard(0).coordinators.groups;
     assert_eq!((groups.requests_indexed(), groups.gathers_open()), (0, 0));
+}
+
+#[test]
+fn few_wide_commits_wait_for_a_slice() {
+    let (mut node, wide) = node_and_wide_commit();
+    for _ in 0..40 {
+        let client = node.connect(0);
+        node.request(0, client, ApiKey::OffsetCommit, COMMIT, &wide);
+    }
+    assert_eq!(node.shard(0).coordinators.groups.requests_waiting(), 8);
+}
+
+#[test]
+fn a_waiting_wide_commit_does_not_outlive_its_topic() {
+    let (mut node, wide) = node_and_wide_commit();
+    let client = node.connect(0);
+    node.request(0, client, ApiKey::OffsetCommit, COMMIT, &wide);
+
+    let MemoryHost { service, out, .. } = &mut node.cores[0].host;
+    let ended = Event::Metadata(MetadataEvent::TopicEnded(&"orders".into()));
+    service.split(node.now, out).1.notify(ended);
+    node.settle();
+
+    let client = node.connect(0);
+    let found = committed(&mut node, client, &["wide"]);
+    assert_eq!(found, [("wide".to_owned(), 0, -1)]);
 }
 
 #[test]
