@@ -3,14 +3,12 @@
 `tests/clients/apache-kafka` fetches it, writes the settings of all its nodes, and starts java.
 """
 
-import os
 import subprocess
 import sys
 
-from kit import kafka
+from kit import kafka, machine
 from kit.binary import ROOT
 from kit.connection import Connection
-from kit.machine import free_ports
 from kit.server import Server
 
 SCRIPT = ROOT / "tests" / "clients" / "apache-kafka"
@@ -48,7 +46,7 @@ class ApacheKafka(Server):
         With a `secure.Site` it also serves TLS at that site's address. `proxy` is the port of
         one more listener, and the address that it advertises."""
         data, file = directory / "data", directory / "server.properties"
-        self.port = free_ports()
+        self.port = machine.free_ports()
         directory.mkdir(parents=True, exist_ok=True)
         written = subprocess.run(
             [SCRIPT, "properties", str(self.port), data], check=True, capture_output=True, text=True
@@ -69,7 +67,7 @@ class ApacheKafka(Server):
         if not (data / "meta.properties").exists():
             formatted = subprocess.run(
                 [SCRIPT, "format", file], capture_output=True, text=True, check=False,
-                env=os.environ | (environment or {}),
+                env=machine.environment(environment),
             )
             if formatted.returncode != 0:
                 said = formatted.stdout + formatted.stderr

@@ -6,6 +6,8 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
+from kit import machine
+
 LIMIT_S = 60
 
 
@@ -24,7 +26,7 @@ def run(binary, *words, address=None, stdin=None, limit_s=LIMIT_S, environment=N
     environment = environment_for(address) if address else environment or {}
     return subprocess.run(
         [str(word) for word in (binary, *words)], input=stdin or "", capture_output=True, text=True,
-        timeout=limit_s, check=False, env=os.environ | environment, **options,
+        timeout=limit_s, check=False, env=machine.environment(environment), **options,
     )
 
 

@@ -3,7 +3,6 @@
 It gets a port that no other test has, and its metrics one of the kernel's choice.
 """
 
-import os
 import re
 import subprocess
 
@@ -91,7 +90,7 @@ def refused_start(
     done = subprocess.run(
         [*wrapper, *serve_command(binary, data_dir, port, sets)],
         capture_output=True, text=True, timeout=START_S, check=False,
-        env=os.environ | ENVIRONMENT | (environment or {}), preexec_fn=before,
+        env=machine.environment(ENVIRONMENT | (environment or {})), preexec_fn=before,
     )
     assert done.returncode == 1, f"exit code {done.returncode}: {done.stderr[-2000:]}"
     said = done.stderr.strip().splitlines()[-1]

@@ -20,6 +20,13 @@ def run(*command, cwd=None):
     return done.stdout.strip()
 
 
+def environment(added: dict[str, str] | None = None) -> dict[str, str]:
+    """For a new process. Unlike a copy of `os.environ`, it works in a thread that outlives a test:
+    pytest removes a variable of its own between two tests."""
+    found = ((name, os.environ.get(name)) for name in os.environ)
+    return {name: value for name, value in found if value is not None} | (added or {})
+
+
 def free_port():
     """A TCP port that no other test gets."""
     return addresses.ports(1)

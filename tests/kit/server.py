@@ -5,7 +5,6 @@ client would. No process outlives its `with`. Which program it is, and what else
 in `highwater` and `apache_kafka`.
 """
 
-import os
 import re
 import signal
 import subprocess
@@ -101,7 +100,7 @@ class Server:
             stderr=self.stderr,
             text=True,
             errors="replace",
-            env=os.environ | (self.environment or {}),
+            env=machine.environment(self.environment),
             preexec_fn=self.before,
         )
         self.output = Output(self.process.stdout, self.LINES_MAX)
