@@ -11,9 +11,11 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.coordinator.protocol import ConsumerProtocolMemberAssignment
 from aiokafka.errors import for_code
 
+from clients.admin_checks import UNKNOWN_TOPIC
 from clients.checks import END, START, Config, Listed, Partition, equal
 from clients.group_checks import Group
 from kit.cluster import NODES
+from kit.waiting import until
 
 
 def raise_for(code):
@@ -22,13 +24,26 @@ def raise_for(code):
 
 
 class AdminRequests:
-    """A mixin: it needs the `admin` client, the `prefix`, `wait_for` and `consumer`."""
+    """A mixin: it needs the `admin` client, the `prefix`, `created`, `wait_for` and `consumer`."""
+
+    def found(self, topic, ask):
+        """The row of `ask`. aiokafka asks any node, which may not know a new topic yet."""
+
+        def attempt():
+            (row,) = ask()
+            is_early = topic in self.created and row["error_code"] == UNKNOWN_TOPIC
+            return None if is_early else row
+
+        row = until(attempt, f"a node knows {topic}")
+        raise_for(row["error_code"])
+        return row
 
     def create(self, name, partitions=1, **configs):
         """Creates a topic, and returns its full name."""
         topic = f"{self.prefix}-{name}"
         configs = {key.replace("_", "."): value for key, value in configs.items()}
         self.create_named(topic, partitions, configs)
+        self.created.add(topic)
         return topic
 
     def create_named(self, name, partitions=1, configs=None):
@@ -50,8 +65,7 @@ class AdminRequests:
         return [one.id for one in self.describe(topic)]
 
     def describe(self, topic):
-        (found,) = self.wait_for(self.admin.describe_topics([topic]))
-        raise_for(found["error_code"])
+        found = self.found(topic, lambda: self.wait_for(self.admin.describe_topics([topic])))
         facts = (found["topic"], found["is_internal"])
         equal(facts, (topic, False), "name, and whether internal")
         keys = ("partition", "leader", "replicas", "isr")
@@ -67,10 +81,12 @@ class AdminRequests:
 
     def configs_of(self, topic):
         resource = ConfigResource(ConfigResourceType.TOPIC, topic)
-        (answer,) = self.wait_for(self.admin.describe_configs([resource]))
-        (found,) = answer.to_object()["resources"]
-        raise_for(found["error_code"])
-        entries = found["config_entries"]
+
+        def ask():
+            (answer,) = self.wait_for(self.admin.describe_configs([resource]))
+            return answer.to_object()["resources"]
+
+        entries = self.found(topic, ask)["config_entries"]
         return {
             one["config_names"]: Config(one["config_value"], one["config_source"])
             for one in entries

@@ -114,6 +114,7 @@ class Broker(AdminRequests):
     def __init__(self, bootstrap, prefix):
         self.bootstrap = bootstrap
         self.prefix = prefix
+        self.created = set()
         self.admin = wait_for(self.connect())
 
     async def connect(self):
