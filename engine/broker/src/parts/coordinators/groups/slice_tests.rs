@@ -186,6 +186,24 @@ fn a_wide_commit_whose_client_leaves_before_its_slice_leaves_no_request_behind()
 }
 
 #[test]
+fn a_client_may_leave_while_its_requests_fill_the_queue() {
+    let (mut node, wide) = node_and_wide_commit();
+    let client = node.connect(0);
+    node.request(0, client, ApiKey::JoinGroup, JOIN, &join_body("other"));
+    node.request(0, client, ApiKey::OffsetCommit, COMMIT, &wide);
+    // These get their responses as soon as they run.
+    let heartbeat = b"\0\x04none\0\0\0\x01\0\x01m";
+    for _ in 0..31 {
+        node.request(0, client, ApiKey::Heartbeat, 0, heartbeat);
+    }
+    node.disconnect(0, client);
+    node.settle();
+
+    let groups = &node.shard(0).coordinators.groups;
+    assert_eq!((groups.requests_indexed(), groups.gathers_open()), (0, 0));
+}
+
+#[test]
 fn few_wide_commits_wait_for_a_slice() {
     let (mut node, wide) = node_and_wide_commit();
     for _ in 0..40 {
