@@ -6,7 +6,7 @@
 //! If one is lost, the response waits a limited time for the new leaders; otherwise librdkafka would ask
 //! again only a second later. Other requests of the connection do not wait.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use highwater_base::{NodeId, Now};
 use highwater_replication::Contact;
@@ -43,8 +43,8 @@ struct Held {
 pub(crate) struct Routing {
     /// New leaders are expected until then.
     until_ns: u64,
-    /// The nodes that have registered a new process within that time.
-    restarted: BTreeSet<NodeId>,
+    /// The same for the last node that has registered a new process.
+    restart_until_ns: u64,
     held: Vec<Held>,
     held_bytes: usize,
     /// The last question to the other nodes, and what each has answered.
@@ -59,24 +59,21 @@ pub(crate) struct Routing {
 impl Routing {
     /// A node was lost.
     fn expect_leaders(&mut self, now: Now) {
-        if now.reached(self.until_ns) {
-            self.restarted.clear();
-        }
         self.until_ns = now.plus_ms(ELECTION_MS);
         self.has_news = true;
     }
 
     /// A node has registered. The partitions that its previous process led are about to get leaders.
-    pub fn registered(&mut self, now: Now, node: NodeId) {
+    pub fn registered(&mut self, now: Now) {
         self.expect_leaders(now);
-        self.restarted.insert(node);
+        self.restart_until_ns = self.until_ns;
     }
 
-    /// Whether a lost or restarted node is still the leader of any partition that can get another.
-    fn is_electing(&self, core: &Core) -> bool {
-        let lost = core.cluster.iter().flat_map(|view| view.lost.keys());
-        lost.chain(&self.restarted)
-            .any(|node| core.image.cluster.leads_replaceably(*node))
+    /// Whether any partition may be about to get a leader. After a restart only a scan could rule that out.
+    fn is_electing(&self, core: &Core, now: Now) -> bool {
+        let mut lost = core.cluster.iter().flat_map(|view| view.lost.keys());
+        !now.reached(self.restart_until_ns)
+            || lost.any(|node| core.image.cluster.leads_replaceably(*node))
     }
 
     /// This node will not hear of any.
@@ -213,7 +210,7 @@ impl Routing {
             // A long request very likely names a partition of every node.
             let waits = expects_leaders
                 && (held.lacks_leader)(cx.core, &held.request)
-                    .unwrap_or_else(|| self.is_electing(cx.core));
+                    .unwrap_or_else(|| self.is_electing(cx.core, now));
             if !held.is_answered || waits {
                 self.held.push(held);
                 continue;
@@ -277,26 +274,23 @@ mod tests {
     }
 
     #[test]
-    fn a_long_request_waits_while_a_lost_or_restarted_node_leads() {
+    fn a_long_request_waits_after_a_restart_and_while_a_lost_node_leads() {
         let mut test = TestShard::new(StoreConfig::default());
         test.join_cluster(&[1, 2]);
         let (core, now) = (&mut test.shard.core, Now::default());
         let mut routing = Routing::default();
 
         core.cluster_view().lose(now, NodeId(3));
-        routing.registered(now, NodeId(3));
-        assert!(!routing.is_electing(core), "it leads nothing");
-
-        routing.registered(now, NodeId(2));
-        assert!(routing.is_electing(core));
+        assert!(!routing.is_electing(core, now), "it leads nothing");
+        routing.registered(now);
+        assert!(routing.is_electing(core, now));
 
         let later = Now {
             monotonic_ns: now.plus_ms(ELECTION_MS),
             ..now
         };
-        routing.expect_leaders(later);
-        assert!(!routing.is_electing(core), "that restart is long ago");
+        assert!(!routing.is_electing(core, later));
         core.cluster_view().lose(later, NodeId(2));
-        assert!(routing.is_electing(core));
+        assert!(routing.is_electing(core, later));
     }
 }

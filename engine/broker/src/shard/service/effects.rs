@@ -131,8 +131,8 @@ fn handle_call(
 
 /// One metadata record has been applied to the image.
 pub(super) fn handle_metadata(owners: &mut Owners, cx: &mut Context<'_>, applied: Applied) {
-    if let image::Effect::Cluster(_, Some(Change::Registered(node))) = applied.effect {
-        owners.routing.registered(cx.now, node);
+    if let image::Effect::Cluster(_, Some(Change::Registered(_))) = applied.effect {
+        owners.routing.registered(cx.now);
     }
     owners
         .replicas
