@@ -21,7 +21,7 @@ pub fn end_turn(cx: &mut Context<'_>) {
 #[cold]
 fn send(cx: &mut Context<'_>) {
     let now = cx.now;
-    for _ in 0..cx.policies.calls.slice_calls {
+    for _ in 0..cx.policies.calls.take_slice() {
         let image = &cx.core.image;
         match cx.policies.calls.next_due(now) {
             None => return,
@@ -197,7 +197,8 @@ mod tests {
             )
         });
 
-        for (sent, next) in [(2, Some(tickets[2])), (2, Some(tickets[4])), (1, None)] {
+        for (sent, next) in [(0, 0), (2, 2), (2, 4), (1, 5)] {
+            let next = tickets.get(next).copied();
             node.turn(0);
             assert_eq!(node.shard(0).intercept_calls().len(), sent);
 

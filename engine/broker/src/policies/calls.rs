@@ -24,8 +24,8 @@ use crate::policies::guards::inquiries::Asked;
 /// How long a call waits for its reply, and the longest pause after an error.
 const SILENCE_MS: u64 = 500;
 const BACKOFF_MS_MAX: u64 = 64;
-/// The calls of one slice. A mailbox holds no more, and so many markers take half a millisecond.
-const SLICE_CALLS: usize = 128;
+/// The calls of one slice. They fit a mailbox, and so many markers take about half a millisecond.
+const SLICE_CALLS: usize = 64;
 
 /// Where a reply goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +81,10 @@ pub struct Calls {
     pub slice_calls: usize,
     /// A [`Message::CallSlice`] is under way, and no call leaves before it arrives.
     is_paused: bool,
+    /// That message has arrived in this turn.
+    is_resumed: bool,
+    /// The calls that have begun since the last slice.
+    begun: usize,
     /// In simulations: envelopes with their destinations, which the simulator delivers as it likes.
     pub intercepted: Option<Vec<(NodeId, Vec<u8>)>>,
 }
@@ -94,6 +98,8 @@ impl Calls {
             next_ticket: seed / 2,
             slice_calls: SLICE_CALLS,
             is_paused: false,
+            is_resumed: false,
+            begun: 0,
             intercepted: None,
         }
     }
@@ -101,6 +107,7 @@ impl Calls {
     /// The call leaves at the end of the turn, or in a later slice if many are due.
     pub fn begin(&mut self, to: Address, call: LeaderCall, purpose: Purpose) -> u64 {
         self.next_ticket += 1;
+        self.begun += 1;
         self.outstanding.insert(
             self.next_ticket,
             Outstanding {
@@ -141,7 +148,17 @@ impl Calls {
 
     /// [`Message::CallSlice`] has arrived.
     pub fn resume(&mut self) {
-        self.is_paused = false;
+        (self.is_paused, self.is_resumed) = (false, true);
+    }
+
+    /// How many calls may leave in this turn. One that has begun more than a slice of them is long enough.
+    pub fn take_slice(&mut self) -> usize {
+        let is_burst = std::mem::take(&mut self.begun) > self.slice_calls;
+        let is_resumed = std::mem::take(&mut self.is_resumed);
+        match is_burst && !is_resumed {
+            true => 0,
+            false => self.slice_calls,
+        }
     }
 
     pub fn next_due(&self, now: Now) -> Option<(u64, Address, &Purpose)> {
