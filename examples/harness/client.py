@@ -53,7 +53,8 @@ class Client:
     def run(self, *words: object, stdin: str = "") -> str:
         done = commands.run(self.binary, *words, address=self.address, stdin=stdin)
         command = " ".join(map(str, words))
-        assert done.returncode in (0, NOTHING), f"highwater {command}: {done.stderr.strip()}"
+        said = (done.stdout + done.stderr).strip()
+        assert done.returncode in (0, NOTHING), f"highwater {command}: {said}"
         return done.stdout
 
     def json(self, *words: object) -> Any:
