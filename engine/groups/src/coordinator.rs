@@ -532,7 +532,7 @@ impl Coordinator {
         }
     }
 
-    fn drop_if_gone(&mut self, index: u32, keys: &[crate::partition::RecordKey]) {
+    fn drop_if_gone(&mut self, index: u32, keys: &[crate::record_key::RecordKey]) {
         let mut last = None;
         for key in keys {
             if last != Some(key.group()) {

@@ -39,8 +39,9 @@ use highwater_base::{ErrorCode, Now, Offset};
 
 use crate::classic::{Classic, GroupState};
 use crate::coordinator::Coordinator;
-use crate::partition::{Partition, RecordKey, Records};
+use crate::partition::{Partition, Records};
 use crate::port::{Outbox, Output};
+use crate::record_key::RecordKey;
 use crate::turn::Gate;
 use highwater_base::coordinator::Phase;
 

@@ -30,6 +30,7 @@ mod offsets;
 mod partition;
 mod port;
 mod rebalance;
+mod record_key;
 mod request;
 mod share;
 mod slot;

@@ -12,8 +12,9 @@ use highwater_wire::records::{Record, RecordIterator};
 
 use crate::coordinator::Coordinator;
 use crate::log_records::{Key, StoredGroup, StoredOffset, decode_key};
-use crate::partition::{Partition, RecordKey};
+use crate::partition::Partition;
 use crate::port::Outbox;
+use crate::record_key::RecordKey;
 use crate::slot::Slot;
 use crate::transactional::Transactional;
 use crate::turn::Gate;

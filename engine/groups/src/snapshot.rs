@@ -19,8 +19,9 @@ use highwater_base::Now;
 
 use crate::group::Group;
 use crate::log_records::{StoredOffset, group_key, offset_key};
-use crate::partition::{Partition, RecordKey, Records};
+use crate::partition::{Partition, Records};
 use crate::port::{Outbox, WriteId};
+use crate::record_key::RecordKey;
 use crate::transactional::PendingOffsets;
 use crate::turn::Gate;
 

@@ -4,7 +4,7 @@
 //! zeroes memory. There is one helper per NUMA node. It runs on that node's CPUs, so the pages are local.
 //!
 //! A core that outruns its helper takes a spare chunk, which has small pages. The fault of a huge page can
-//! take milliseconds: the kernel may compact memory for it, and a virtual machine's host has to back all of it.
+//! take milliseconds: the kernel may compact memory for it, and a hypervisor has to back all of it.
 //!
 //! The arena only cuts buffers from its current chunk. Pools reuse them, and a buffer that a pool drops
 //! returns its pages to the kernel. So resident memory is what the pools count, one chunk and those ahead.

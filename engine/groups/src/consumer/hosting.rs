@@ -13,7 +13,8 @@ use super::messages::{ConsumerHeartbeat, ConsumerHeartbeatAnswer, Rejection};
 use super::{ConsumerGroup, records};
 use crate::consumer::kind::GroupKind;
 use crate::group::{Group, Membership};
-use crate::partition::{PendingWrite, RecordKey, Records};
+use crate::partition::{PendingWrite, Records};
+use crate::record_key::RecordKey;
 use crate::turn::{Action, Turn};
 use crate::{
     Coordinator, GroupAnswer, JoinAnswer, JoinRequest, LeavingMember, MemberIdentity, Outbox,

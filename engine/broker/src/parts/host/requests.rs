@@ -198,7 +198,7 @@ impl<C: Coordinator> Host<C> {
         if self.own_mail.is_empty() {
             Mail::<C>::OwnSlice.continue_later(cx);
         }
-        // A `Forget` runs nothing: that could finish a later request of its connection, which is being dropped.
+        // A `Forget` runs nothing: that could finish a request of the connection that is being dropped.
         let is_request = matches!(mail, Mail::Requests(..));
         self.own_mail.push_back(mail);
         if is_request && self.own_mail.len() > OWN_MAIL_MAX {
