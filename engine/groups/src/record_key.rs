@@ -1,4 +1,4 @@
-//! The keys of the log of offsets, and their order.
+//! The record keys of `__consumer_offsets`, and their order.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
