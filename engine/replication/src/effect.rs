@@ -151,6 +151,8 @@ pub enum Mail {
     Report(Box<Report>),
     /// From this same core: the next slice of the sweep and of the replicas' timers may run.
     Slice,
+    /// From this same core: the report of many replicas that are not in sync may run.
+    InSyncSlice,
     /// It travels with a connection of another node, which is for the core that gets it.
     Connection,
 }

@@ -90,6 +90,8 @@ pub(crate) struct InSync {
     has_news: bool,
     published: NodeSync,
     not_before_ns: u64,
+    /// A [`Mail::InSyncSlice`] is under way.
+    awaits_slice: bool,
 }
 
 impl InSync {
@@ -105,16 +107,27 @@ impl InSync {
         (self.cores[usize::from(core.0)], self.has_news) = (state, true);
     }
 
+    /// The number of offline partitions, and on core 0 of those in the cores' reports.
+    fn listed(&self) -> usize {
+        let reports = self.cores.iter().flatten();
+        let reported: usize = reports.map(|it| it.behind.len() + it.arrived.len()).sum();
+        self.offline.len() + reported
+    }
+
     fn union(&self) -> NodeSync {
         let mut all = SyncState::default();
         for core in &self.cores {
             all.behind.extend(&core.as_ref()?.behind);
             all.arrived.extend(&core.as_ref()?.arrived);
+            // Each core may list as many. Sorting all of them would take milliseconds.
+            if all.behind.len() > SyncState::PARTITIONS_MAX {
+                return None;
+            }
         }
         all.behind.sort_unstable();
         all.arrived.sort_unstable();
         all.arrived.truncate(SyncState::PARTITIONS_MAX);
-        (all.behind.len() <= SyncState::PARTITIONS_MAX).then(|| Arc::new(all))
+        Some(Arc::new(all))
     }
 
     /// Tells another node what was published last.
@@ -129,7 +142,7 @@ impl InSync {
 }
 
 impl Replicator {
-    /// When [`Replicator::publish_in_sync`] may have news.
+    /// When [`Replicator::check_in_sync`] may have news.
     #[inline]
     pub(crate) fn in_sync_deadline_ns(&self) -> Option<u64> {
         let (in_sync, local) = (&self.in_sync, &self.local);
@@ -137,18 +150,35 @@ impl Replicator {
             && !in_sync.has_news
             && !local.replicas.are_behind()
             && local.arriving.is_empty();
-        (local.member.is_some() && !is_quiet).then_some(in_sync.not_before_ns)
+        (local.member.is_some() && !is_quiet && !in_sync.awaits_slice)
+            .then_some(in_sync.not_before_ns)
     }
 
-    /// Reports this core's replicas, and on core 0 publishes those of the node.
-    pub(crate) fn publish_in_sync<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+    /// Publishes a report that is due, or requests a slice for a long one.
+    pub(crate) fn check_in_sync<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
         if !self
             .in_sync_deadline_ns()
             .is_some_and(|at_ns| step.now.reached(at_ns))
         {
             return;
         }
+
+        // Many replicas are behind during a failover, whose elections already fill this turn.
         let (in_sync, local) = (&mut self.in_sync, &self.local);
+        let listed = local.replicas.behind.len() + local.arriving.len() + in_sync.listed();
+        if listed > self.tuning.logs_per_turn {
+            in_sync.awaits_slice = true;
+            step.out
+                .continue_later(local.me.core, Mail::InSyncSlice.into());
+        } else {
+            self.publish_in_sync(step);
+        }
+    }
+
+    /// Reports this core's replicas, and on core 0 publishes those of the node.
+    pub(crate) fn publish_in_sync<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
+        let (in_sync, local) = (&mut self.in_sync, &self.local);
+        in_sync.awaits_slice = false;
         in_sync.not_before_ns = step.now.plus_ms(INTERVAL_MS);
         let (logs, arriving) = (&local.replicas.behind, &local.arriving);
         let behind = logs
@@ -239,5 +269,24 @@ mod tests {
         assert_eq!(node.union(), None);
         node.note(CoreId(0), state(vec![partition(2)]));
         assert_eq!(node.union(), state(vec![partition(1), partition(2)]));
+    }
+
+    #[test]
+    fn the_limit_of_listed_replicas_holds_for_all_cores_together() {
+        let limit = SyncState::PARTITIONS_MAX as i32;
+        let state = |behind: std::ops::Range<i32>| {
+            Some(Arc::new(SyncState {
+                behind: behind.map(partition).collect(),
+                arrived: Vec::new(),
+            }))
+        };
+        let mut node = InSync::new(2);
+        node.note(CoreId(0), state(0..100));
+
+        node.note(CoreId(1), state(100..limit));
+        assert_eq!(node.union(), state(0..limit));
+
+        node.note(CoreId(1), state(100..limit + 1));
+        assert_eq!(node.union(), None);
     }
 }

@@ -326,6 +326,7 @@ impl Replicator {
                 self.local.sweep.renew_budget();
                 self.tick_replicas(step);
             }
+            Mail::InSyncSlice => self.publish_in_sync(step),
             Mail::Connection => unreachable!("it comes with a connection"),
         }
         self.flush(step);
@@ -494,7 +495,7 @@ impl Replicator {
 
     /// Sends the frames of this turn.
     pub fn send_frames<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
-        self.publish_in_sync(step);
+        self.check_in_sync(step);
         self.links.flush(step.now, step.out);
 
         // Only a receipt opens a window, and a narrow one can fill before any link has asked for one.
