@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
@@ -88,6 +89,22 @@ pub(super) fn address_in(key: &[u8], wanted: i16) -> Option<Address> {
 }
 
 impl Group {
+    /// The keys and slots of the share records of one kind. The other records are not visited.
+    pub(super) fn share_records(
+        &self,
+        kind: i16,
+    ) -> impl Iterator<Item = (&[u8], &Slot<Arc<[u8]>>)> {
+        let first = records::key(GroupKind::Share, kind, &self.id, "");
+        let bounds = (Bound::Included(&first[..]), Bound::Unbounded);
+        let records = self.consumer_records.range::<[u8], _>(bounds);
+
+        // A key begins with its kind.
+        let prefix = first.first_chunk::<2>().copied();
+        records
+            .map(|(key, slot)| (&key[..], slot))
+            .take_while(move |(key, _)| key.first_chunk().copied() == prefix)
+    }
+
     pub(super) fn state_slots(&self) -> impl Iterator<Item = (Address, &Slot<Arc<[u8]>>)> {
         let records = self
             .consumer_records

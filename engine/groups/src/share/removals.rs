@@ -4,20 +4,19 @@
 //! that has passed those records.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use highwater_wire::error::DecodeError;
 use highwater_wire::stored;
 use highwater_wire::writer::Fixed;
 
-use crate::consumer::records::{self, REMOVALS};
+use crate::DeliveryState;
+use crate::consumer::records::REMOVALS;
 use crate::group::Group;
 use crate::partition::Records;
 use crate::share::keeping::{Address, address_in, key_of};
 use crate::share::state::OFFSET_MAX;
 use crate::slot::Slot;
-use crate::{DeliveryState, GroupKind};
 
 /// The stored count of one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,12 +50,7 @@ impl Removals {
 impl Group {
     /// Few partitions have a count, so their readers walk the counts rather than the partitions.
     fn removal_slots(&self) -> impl Iterator<Item = (Address, &Slot<Arc<[u8]>>)> {
-        let first = records::key(GroupKind::Share, REMOVALS, &self.id, "");
-        let bounds = (Bound::Included(&first[..]), Bound::Unbounded);
-        let records = self.consumer_records.range::<[u8], _>(bounds);
-        // A key begins with its kind.
-        let kind = first.first_chunk::<2>().copied();
-        let counts = records.take_while(move |(key, _)| key.first_chunk().copied() == kind);
+        let counts = self.share_records(REMOVALS);
         counts.filter_map(|(key, slot)| Some((address_in(key, REMOVALS)?, slot)))
     }
 

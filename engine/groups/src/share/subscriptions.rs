@@ -8,7 +8,6 @@
 //! which therefore does not count as a later one.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 
 use highwater_base::limits::TOPIC_NAME_BYTES_MAX;
 use highwater_base::mutants::mutant;
@@ -96,14 +95,9 @@ impl Group {
 
     /// Like [`Group::recall`], for all names.
     fn remembered(&self) -> impl Iterator<Item = (&str, Remembered)> {
-        let first = self.name_key("");
-        let bounds = (Bound::Included(&first[..]), Bound::Unbounded);
-        let records = self.consumer_records.range::<[u8], _>(bounds);
-
+        let records = self.share_records(SUBSCRIPTION);
         let names = records.map_while(|(key, slot)| match decode_key(key) {
-            Ok(Key::Consumer { kind, member, .. }) if GroupKind::split(kind).1 == SUBSCRIPTION => {
-                Some((member, slot))
-            }
+            Ok(Key::Consumer { member, .. }) => Some((member, slot)),
             _ => None,
         });
         names.filter_map(|(name, slot)| Some((name, Remembered::decode(slot.latest()?).ok()?)))
