@@ -9,7 +9,9 @@ pub const OWN_TAG: u32 = 10_000;
 /// A key: its kind, and texts that came in requests and so have less than 32 KiB.
 #[must_use]
 pub fn key(kind: i16, texts: &[&str]) -> Vec<u8> {
-    let mut out = kind.to_be_bytes().to_vec();
+    let text_bytes: usize = texts.iter().map(|it| size_of::<i16>() + it.len()).sum();
+    let mut out = Vec::with_capacity(size_of::<i16>() + text_bytes);
+    kind.put(&mut out);
     for text in texts {
         put_count_i16(&mut out, text.len());
         out.extend_from_slice(text.as_bytes());
