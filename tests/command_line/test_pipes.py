@@ -106,6 +106,20 @@ def test_an_output_that_cannot_be_written_is_an_error_and_commits_nothing(args):
         assert shell.output("highwater consume t -g g -o beginning -n 1") == "1\n"
 
 
+def test_a_consumer_with_a_closed_output_fails_and_commits_nothing(args):
+    with on_a_node(args) as (shell, _):
+        shell.run("highwater topic create t -p 1 >&-")
+        shell.run("seq 10 | highwater produce t >&-")
+
+        said = shell.run("highwater consume t -g g -o beginning -e >&-", 1)[1]
+        assert "cannot write" in said
+        assert shell.output("highwater consume t -g g -o beginning -n 1") == "1\n"
+
+        # This discards records on purpose, with the descriptor that Rust's runtime substitutes.
+        shell.run("highwater consume t -g g -n 1 1<>/dev/null")
+        assert shell.output("highwater consume t -g g -n 1") == "3\n"
+
+
 def test_after_ctrl_c_produce_says_what_it_has_delivered(args):
     with on_a_node(args) as (shell, _):
         shell.run("highwater topic create t -p 1")

@@ -298,6 +298,10 @@ fn main() -> ExitCode {
         .complete();
     let cli: Cli = highwater_cli::parse_arguments();
     highwater_cli::set_color(cli.color);
+    if let Err(error) = highwater_reactor::reject_writes_to_closed_output() {
+        return report(Err(format!("standard output is closed: {error}")));
+    }
+
     match cli.command {
         Command::Serve(args) if args.check => report(check_configuration(&args)),
         Command::Serve(args) => report(run_serve(&args)),
