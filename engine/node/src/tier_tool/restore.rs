@@ -38,7 +38,7 @@ interrupted restore can be run again.
 Examples:
   highwater cluster restore --config highwater.toml --dry-run
   highwater cluster restore --config highwater.toml --yes
-  highwater cluster restore --config highwater.toml --until 2h --topic orders --prefix old-";
+  highwater cluster restore --config highwater.toml --until 2h --topic orders --prefix copy-";
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
