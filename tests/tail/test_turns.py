@@ -11,6 +11,7 @@ from kit import commands, machine, messages, operations
 from kit.checks import running
 from kit.cluster import Cluster
 from kit.procedures import wait_until_whole
+from kit.waiting import until
 from tail import many_topics
 from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, check, turn_meter
 
@@ -18,6 +19,8 @@ pytestmark = MARKS
 # The balancer surveys 20,000 partitions within this time of a change.
 SURVEY_SECONDS = 3
 FAILOVER_SECONDS = 6
+# A snapshot is due after one record for each partition and topic.
+SNAPSHOT_RECORDS = 22_500
 
 
 @pytest.fixture
@@ -199,6 +202,30 @@ def test_a_failover_runs_in_slices(cluster):
         wait_until_whole(nodes)
     print(f"the longest turns took {found} ms")
     check(min(found))
+
+
+def test_a_snapshot_of_the_metadata_makes_no_long_turn(cluster):
+    nodes, meter = cluster
+    users = [[{"entity_type": "user", "entity_name": f"user-{it}"}] for it in range(500)]
+
+    def snapshots():
+        lines = (line for node in nodes.nodes.values() for line in list(node.log))
+        return {line for line in lines if "snapshot of the metadata" in line}
+
+    def take_snapshot(_):
+        earlier = snapshots()
+        for rate in range(SNAPSHOT_RECORDS // len(users)):
+            ops = [{"key": "producer_byte_rate", "value": 1e6 + rate}]
+            entries = [{"entity": it, "ops": ops} for it in users]
+            many_topics.call(connection, "AlterClientQuotas", 0, entries=entries)
+
+        until(lambda: snapshots() - earlier, "the controller appends a snapshot")
+        # The other nodes receive it, and all three decode it.
+        time.sleep(1)
+
+    with nodes[1].connect() as connection:
+        many_topics.create(connection, 2000)
+        check(meter.longest_ms(nodes[1], take_snapshot))
 
 
 def test_metrics_of_many_topics_make_no_long_turn(node):

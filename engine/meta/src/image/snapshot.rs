@@ -87,6 +87,7 @@ impl Image {
         records.extend(self.changed_voters(topic));
         records.extend(self.unclean_epochs(topic));
         records.extend(self.deletions(topic));
+        records.extend(self.placement_notes(topic));
     }
 
     fn snapshot_tail(&self, records: &mut Vec<MetadataRecord>) {
@@ -166,6 +167,23 @@ impl Image {
         })
     }
 
+    /// Which partitions of a topic are pinned, are moved by the controller, or lack a replaced replica.
+    fn placement_notes<'a>(
+        &'a self,
+        topic: &'a Topic,
+    ) -> impl Iterator<Item = MetadataRecord> + 'a {
+        let noted = (0..)
+            .zip(self.assignments(topic))
+            .filter(|(_, it)| it.is_pinned || it.is_automatic || !it.target.restores.is_empty());
+        noted.map(|(partition, assignment)| {
+            MetadataRecord::placement_note(
+                topic.partition(partition),
+                [assignment.is_pinned, assignment.is_automatic],
+                &assignment.target.restores,
+            )
+        })
+    }
+
     /// The voters of its partitions where they are not those that it was created with.
     fn changed_voters<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = MetadataRecord> + 'a {
         let commit_size = |it: &Assignment| it.quorum.commit_size();
@@ -201,17 +219,6 @@ impl Image {
     }
 
     fn balancing(&self) -> impl Iterator<Item = MetadataRecord> {
-        let noted = self
-            .cluster
-            .partitions()
-            .filter(|(_, it)| it.is_pinned || it.is_automatic || !it.target.restores.is_empty());
-        let notes = noted.map(|(partition, it)| {
-            MetadataRecord::placement_note(
-                partition,
-                [it.is_pinned, it.is_automatic],
-                &it.target.restores,
-            )
-        });
         let admitted =
             self.admitted()
                 .map(|(node_id, disk_id, address)| MetadataRecord::NodeAdmitted {
@@ -221,8 +228,7 @@ impl Image {
                 });
         let balances = self.cluster.balances_by_default();
         let heals = self.cluster.heals_by_default();
-        notes
-            .chain(admitted)
+        admitted
             .chain(balances.then_some(MetadataRecord::BalancedByDefault))
             .chain(heals.then_some(MetadataRecord::HealedByDefault))
     }

@@ -3,6 +3,7 @@
 use highwater_base::record_batch::HEADER_BYTES;
 use highwater_base::{BatchHeader, Timestamp};
 use highwater_wire::Reader;
+use highwater_wire::compression::Codec;
 use highwater_wire::records::{RecordBatchBuilder, RecordIterator};
 use rkyv::util::AlignedVec;
 
@@ -46,7 +47,8 @@ impl BatchEncoder {
     /// Returns the batch, ready for the log.
     #[must_use]
     pub fn finish(self) -> Vec<u8> {
-        self.builder.finish()
+        let batch = self.builder.into_batch(Codec::None);
+        batch.expect("only compression can fail")
     }
 }
 
@@ -80,6 +82,12 @@ impl BatchDecoder {
     ) -> Result<Option<Vec<MetadataRecord>>, MetadataRecordError> {
         let total = header.record_count.max(0) as usize;
         let left = total - self.records.len();
+        if self.records.is_empty() {
+            // Growing would copy megabytes in one step. The header alone is no reason to allocate them.
+            let possible = batch.len() / size_of::<rkyv::Archived<MetadataRecord>>();
+            self.records.reserve_exact(total.min(possible));
+        }
+
         self.decode(header, batch, left.min(count))
             .map_err(|reason| MetadataRecordError {
                 offset: header.base_offset,

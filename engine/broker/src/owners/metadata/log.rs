@@ -4,11 +4,13 @@
 //! partition on that disk.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
-use highwater_base::{BatchHeader, CoreId, Now, Offset, TopicId};
+use highwater_base::record_batch::batches_in;
+use highwater_base::{BatchHeader, BufferSlice, CoreId, Now, Offset, TopicId};
 use highwater_meta::image::Derived;
 use highwater_meta::record::{
     BatchDecoder, MetadataRecord, MetadataRecordError, decode_batch, encode_batch,
@@ -69,7 +71,10 @@ impl Unlisted {
 #[derive(Debug)]
 struct LongBatch {
     header: BatchHeader,
-    bytes: Vec<u8>,
+    /// The store's buffer is kept, because copying megabytes into new pages would be a long turn.
+    read: BufferSlice,
+    /// The batch within `read`.
+    range: Range<usize>,
     decoder: BatchDecoder,
 }
 
@@ -219,9 +224,10 @@ impl MetadataLog {
         }
         if let Some(long) = &mut self.long {
             assert_eq!(long.header.base_offset, self.applied[0].0);
+            let batch = &long.read.bytes()[long.range.clone()];
             let step = long
                 .decoder
-                .step(&long.header, &long.bytes, slice_records(cx.core));
+                .step(&long.header, batch, slice_records(cx.core));
             let Some(decoded) = step.transpose() else {
                 return Vec::new();
             };
@@ -236,7 +242,7 @@ impl MetadataLog {
             cx.core.reads.remove(key);
         }
         self.reader = match lookup {
-            Lookup::Ready(slice) => return self.read_done(cx, Ok(slice.bytes())),
+            Lookup::Ready(slice) => return self.read_done(cx, Ok(slice)),
             Lookup::Pending => Reader::Reading,
             Lookup::Busy => Reader::RetryAt(cx.now.plus_ms(RETRY_MS)),
             Lookup::Empty => Reader::Idle,
@@ -248,23 +254,25 @@ impl MetadataLog {
     pub(crate) fn read_done(
         &mut self,
         cx: &mut Context<'_>,
-        bytes: Result<&[u8], DiskError>,
+        read: Result<BufferSlice, DiskError>,
     ) -> Vec<CommittedBatch> {
-        let mut bytes = bytes.unwrap_or_else(|error| {
-            tracing::error!(%error, "cannot read the metadata log; retrying");
-            &[]
-        });
+        // A read skips a hole, and nothing after a hole can be applied until it is repaired.
+        self.reader = Reader::RetryAt(cx.now.plus_ms(RETRY_MS));
+        let read = match read {
+            Ok(read) => read,
+            Err(error) => {
+                tracing::error!(%error, "cannot read the metadata log; retrying");
+                return Vec::new();
+            }
+        };
+
         let end = match mutant("B16") {
             true => cx.core.store.log_end(self.id),
             false => cx.core.store.committed_durable_end(self.id),
         };
         let (mut batches, mut next) = (Vec::new(), self.applied_here());
-        // A read skips a hole, and nothing after a hole can be applied until it is repaired.
-        self.reader = Reader::RetryAt(cx.now.plus_ms(RETRY_MS));
-        while let Ok(header) = BatchHeader::parse(bytes)
-            && let Some((batch, rest)) = bytes.split_at_checked(header.total_bytes())
-        {
-            bytes = rest;
+        for (header, range) in batches_in(read.bytes()) {
+            let batch = &read.bytes()[range.clone()];
             if header.base_offset != next.0 || header.next_offset() > end {
                 continue;
             }
@@ -273,7 +281,8 @@ impl MetadataLog {
             if records > slice_records(cx.core) && may_lag(cx.core) {
                 self.long = Some(Box::new(LongBatch {
                     header,
-                    bytes: batch.to_vec(),
+                    read: read.clone(),
+                    range,
                     decoder: BatchDecoder::default(),
                 }));
                 break;

@@ -268,7 +268,7 @@ fn read_done(
         PendingRead::Coordinator(tenant, from) => cx.notify(Event::Read(tenant, from, bytes)),
         PendingRead::Queue(id) => cx.queues.read_done(cx.core, cx.now, id, result),
         PendingRead::Metadata => {
-            for batch in owners.metadata.node().log.read_done(cx, bytes) {
+            for batch in owners.metadata.node().log.read_done(cx, result) {
                 owners.metadata.receive(batch);
             }
         }
