@@ -10,6 +10,7 @@ pub mod mirrors;
 mod mode;
 mod names;
 pub(crate) mod nodes;
+mod paging;
 mod replicas;
 pub mod security;
 mod settings;

@@ -353,10 +353,21 @@ impl GroupSettings {
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
-        self.0
-            .clone()
-            .into_iter()
-            .map(|(group, config)| MetadataRecord::GroupConfig { group, config })
+        self.records_from(String::new()).map(|(_, record)| record)
+    }
+
+    /// The groups from `first` on, each with the record of its settings.
+    pub(crate) fn records_from(
+        &self,
+        first: String,
+    ) -> impl Iterator<Item = (&String, MetadataRecord)> {
+        self.0.range(first..).map(|(group, config)| {
+            let record = MetadataRecord::GroupConfig {
+                group: group.clone(),
+                config: config.clone(),
+            };
+            (group, record)
+        })
     }
 
     pub fn groups(&self) -> impl ExactSizeIterator<Item = &String> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use highwater_base::NodeId;
 use highwater_base::mutants::mutant;
 use highwater_security::Secret;
-use highwater_security::acl::{Acl, AclFilter};
+use highwater_security::acl::Acl;
 use highwater_security::authorizer::{Acls, Mode};
 use highwater_security::groups::Membership;
 use highwater_security::quota::{Entity, Quotas, Values};
@@ -13,6 +13,7 @@ use highwater_security::scram::{Credential, Hash};
 use highwater_security::users::Users;
 
 use crate::config::shared::{LISTENERS, PEER_TLS, SUPER_USERS, fingerprint, published};
+use crate::image::paging::{PART_ENTRIES, take_part};
 use crate::image::{Effect, Image};
 use crate::record::{Hidden, MetadataRecord};
 
@@ -32,6 +33,16 @@ pub struct Security {
     pub acl_generation: u64,
     pub user_generation: u64,
     pub quota_generation: u64,
+}
+
+/// A position in [`Security::records`]: a table, and its first entry that is left.
+#[derive(Clone, Debug)]
+pub enum SecurityPart {
+    Head,
+    Users(String),
+    Memberships(usize),
+    Acls(Option<Acl>),
+    Quotas(Entity),
 }
 
 impl MetadataRecord {
@@ -192,39 +203,75 @@ impl Security {
         };
     }
 
-    /// Its part of a snapshot.
+    /// The records that rebuild the users, roles, ACLs and quotas.
     pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
-        let Users {
-            by_name,
-            salt_secret,
-            had_first,
-        } = &self.users;
-        let noted = salt_secret.iter().map(|it| MetadataRecord::UsersNoted {
-            had_first: *had_first,
-            salt_secret: Hidden(it.expose().to_vec()),
+        let mut next = Some(SecurityPart::Head);
+        let parts = std::iter::from_fn(move || {
+            let mut records = Vec::new();
+            next = self.snapshot_part(next.take()?, &mut records);
+            Some(records)
         });
-        let credentials = by_name
-            .iter()
-            .flat_map(|(user, all)| all.iter().map(|it| MetadataRecord::of_credential(user, it)));
-        let acls = self
-            .acls
-            .matching(const { &AclFilter::ALL })
-            .map(|it| MetadataRecord::of_acl(it, true));
-        let roles = self
-            .acls
-            .roles
-            .pairs()
-            .map(|(role, member)| MetadataRecord::Membership {
-                is_present: true,
-                role: role.into(),
-                member: member.into(),
-            });
-        noted.chain(credentials).chain(roles).chain(acls).chain(
-            self.quotas
-                .0
-                .iter()
-                .map(|it| MetadataRecord::of_quota(it.0, it.1)),
-        )
+        parts.flatten()
+    }
+
+    /// Adds one part of [`Security::records`], and returns the next.
+    pub(super) fn snapshot_part(
+        &self,
+        part: SecurityPart,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Option<SecurityPart> {
+        match part {
+            SecurityPart::Head => {
+                records.extend(self.users.salt_secret.iter().map(|it| {
+                    MetadataRecord::UsersNoted {
+                        had_first: self.users.had_first,
+                        salt_secret: Hidden(it.expose().to_vec()),
+                    }
+                }));
+                Some(SecurityPart::Users(String::new()))
+            }
+            SecurityPart::Users(first) => {
+                let next = take_part(self.users.by_name.range(first..), |(user, credentials)| {
+                    records.extend(
+                        credentials
+                            .iter()
+                            .map(|it| MetadataRecord::of_credential(user, it)),
+                    );
+                });
+                Some(match next {
+                    Some((user, _)) => SecurityPart::Users(user.clone()),
+                    None => SecurityPart::Memberships(0),
+                })
+            }
+            SecurityPart::Memberships(first) => {
+                let next = take_part(self.acls.roles.pairs().skip(first), |(role, member)| {
+                    records.push(MetadataRecord::Membership {
+                        is_present: true,
+                        role: role.into(),
+                        member: member.into(),
+                    });
+                });
+                Some(match next {
+                    Some(_) => SecurityPart::Memberships(first + PART_ENTRIES),
+                    None => SecurityPart::Acls(None),
+                })
+            }
+            SecurityPart::Acls(first) => {
+                let next = take_part(self.acls.lists_from(first.as_ref()), |list| {
+                    records.extend(list.iter().map(|it| MetadataRecord::of_acl(it, true)));
+                });
+                Some(match next {
+                    Some(list) => SecurityPart::Acls(Some(list[0].clone())),
+                    None => SecurityPart::Quotas(Entity::default()),
+                })
+            }
+            SecurityPart::Quotas(first) => {
+                let next = take_part(self.quotas.0.range(first..), |(entity, values)| {
+                    records.push(MetadataRecord::of_quota(entity, values));
+                });
+                next.map(|(entity, _)| SecurityPart::Quotas(entity.clone()))
+            }
+        }
     }
 }
 

@@ -1,20 +1,37 @@
 //! The image as records: what they repeat may go from the metadata log. They are for who begins with them;
 //! an image that has seen what is before them passes them over.
 
+use std::ops::{Bound, Range};
+
 use highwater_base::{NodeId, TopicId};
-use highwater_consensus::Assignment;
+use highwater_consensus::{Assignment, Partition};
 use highwater_membership::{Record, version};
 
+use super::paging::{PART_ENTRIES, take_part};
+use super::security::SecurityPart;
 use super::{Image, Topic};
 use crate::config::broker::Layer;
 use crate::record::{MetadataRecord, PlacedPartition, Voters};
 
 /// The position in a snapshot that is taken in parts.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum SnapshotPart {
     Head,
-    Topic(TopicId),
+    /// The settings of groups, from this one on.
+    Groups(String),
+    Security(SecurityPart),
+    /// Mirrors, and the settings of nodes.
+    Settings,
+    /// The replicas of a topic, from this partition on. The last such part has the topic itself.
+    Replicas(TopicId, u32),
+    /// All else about its partitions, from this one on.
+    Partitions(TopicId, u32),
     Tail,
+}
+
+/// The partitions of the part that begins at `first`.
+fn partitions_of_part(topic: &Topic, first: u32) -> Range<u32> {
+    first..topic.partitions.min(first + PART_ENTRIES as u32)
 }
 
 impl Image {
@@ -38,18 +55,40 @@ impl Image {
         let next = match part {
             SnapshotPart::Head => {
                 self.snapshot_head(records);
-                self.topics.first_key_value()
+                SnapshotPart::Groups(String::new())
             }
-            SnapshotPart::Topic(id) => {
-                self.snapshot_topic(&self.topics[&id], records);
-                self.topics.range(id..).nth(1)
+            SnapshotPart::Groups(first) => {
+                let groups = self.group_settings.records_from(first);
+                match take_part(groups, |(_, record)| records.push(record)) {
+                    Some((group, _)) => SnapshotPart::Groups(group.clone()),
+                    None => SnapshotPart::Security(SecurityPart::Head),
+                }
+            }
+            SnapshotPart::Security(part) => {
+                let next = self.security.snapshot_part(part, records);
+                next.map_or(SnapshotPart::Settings, SnapshotPart::Security)
+            }
+            SnapshotPart::Settings => {
+                self.snapshot_settings(records);
+                self.next_topic_part(Bound::Unbounded)
+            }
+            SnapshotPart::Replicas(id, first) => {
+                self.snapshot_replicas(&self.topics[&id], first, records)
+            }
+            SnapshotPart::Partitions(id, first) => {
+                self.snapshot_partitions(&self.topics[&id], first, records)
             }
             SnapshotPart::Tail => {
                 self.snapshot_tail(records);
                 return None;
             }
         };
-        Some(next.map_or(SnapshotPart::Tail, |(id, _)| SnapshotPart::Topic(*id)))
+        Some(next)
+    }
+
+    fn next_topic_part(&self, from: Bound<TopicId>) -> SnapshotPart {
+        let next = self.topics.range((from, Bound::Unbounded)).next();
+        next.map_or(SnapshotPart::Tail, |(id, _)| SnapshotPart::Replicas(*id, 0))
     }
 
     fn snapshot_head(&self, records: &mut Vec<MetadataRecord>) {
@@ -59,8 +98,9 @@ impl Image {
             (version > version::OLDEST).then_some(MetadataRecord::VersionFinalized { version }),
         );
         records.extend(self.delegations.records());
-        records.extend(self.group_settings.records());
-        records.extend(self.security.records());
+    }
+
+    fn snapshot_settings(&self, records: &mut Vec<MetadataRecord>) {
         records.extend(self.mirrors.records());
         for (layer, config) in self.dynamic.layers() {
             records.push(MetadataRecord::BrokerConfig {
@@ -73,9 +113,22 @@ impl Image {
         }
     }
 
-    fn snapshot_topic(&self, topic: &Topic, records: &mut Vec<MetadataRecord>) {
-        records.extend(self.tiers.records_of(topic.id));
-        records.extend(self.placement(topic));
+    fn snapshot_replicas(
+        &self,
+        topic: &Topic,
+        first: u32,
+        records: &mut Vec<MetadataRecord>,
+    ) -> SnapshotPart {
+        if first == 0 {
+            records.extend(self.tiers.records_of(topic.id));
+        }
+
+        let partitions = partitions_of_part(topic, first);
+        records.extend(self.placement(topic, partitions.clone()));
+        if partitions.end < topic.partitions {
+            return SnapshotPart::Replicas(topic.id, partitions.end);
+        }
+
         records.push(MetadataRecord::Topic {
             topic_id: topic.id.0,
             name: topic.name.to_string(),
@@ -83,11 +136,34 @@ impl Image {
             core_slot_base: topic.core_slot_base,
             config: topic.overrides.clone(),
         });
-        records.extend(self.leaders(topic));
-        records.extend(self.changed_voters(topic));
-        records.extend(self.unclean_epochs(topic));
-        records.extend(self.deletions(topic));
-        records.extend(self.placement_notes(topic));
+        SnapshotPart::Partitions(topic.id, 0)
+    }
+
+    fn snapshot_partitions(
+        &self,
+        topic: &Topic,
+        first: u32,
+        records: &mut Vec<MetadataRecord>,
+    ) -> SnapshotPart {
+        let partitions = partitions_of_part(topic, first);
+        let placed_commit_size = self.placed_commit_size(topic);
+        for (partition, assignment) in self.assignments(topic, partitions.clone()) {
+            records.extend(leader(partition, assignment));
+            // The record of the replicas implies the voters of a partition that has never changed.
+            if assignment.version > 0 || Some(assignment.quorum.commit_size()) != placed_commit_size
+            {
+                records.push(voters(partition, assignment));
+            }
+            records.extend(unclean_epoch(partition, assignment));
+            records.extend(placement_note(partition, assignment));
+        }
+        records.extend(self.deletions(topic, partitions.clone()));
+
+        if partitions.end < topic.partitions {
+            SnapshotPart::Partitions(topic.id, partitions.end)
+        } else {
+            self.next_topic_part(Bound::Excluded(topic.id))
+        }
     }
 
     fn snapshot_tail(&self, records: &mut Vec<MetadataRecord>) {
@@ -115,34 +191,46 @@ impl Image {
         self.is_in_snapshot
     }
 
-    fn assignments<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = &'a Assignment> {
-        let end = topic.partition(topic.partitions);
-        let partitions = self.cluster.partitions_from(topic.partition(0));
-        partitions.map_while(move |(partition, assignment)| (partition < end).then_some(assignment))
+    fn assignments(
+        &self,
+        topic: &Topic,
+        partitions: Range<u32>,
+    ) -> impl Iterator<Item = (Partition, &Assignment)> {
+        let end = topic.partition(partitions.end);
+        let assignments = self
+            .cluster
+            .partitions_from(topic.partition(partitions.start));
+        assignments.take_while(move |(partition, _)| *partition < end)
     }
 
-    /// Where the partitions of a topic are. On a node alone nothing says that.
-    fn placement(&self, topic: &Topic) -> Option<MetadataRecord> {
-        let first = self.assignments(topic).next()?;
-        let place = |(partition, assignment): (u32, &Assignment)| PlacedPartition {
+    /// The commit size with which a snapshot places all partitions of a topic: that of the first.
+    fn placed_commit_size(&self, topic: &Topic) -> Option<usize> {
+        let first = self.cluster.partition(topic.partition(0))?;
+        Some(first.quorum.commit_size())
+    }
+
+    /// Where these partitions of a topic are. A standalone node has no such record.
+    fn placement(&self, topic: &Topic, partitions: Range<u32>) -> Option<MetadataRecord> {
+        let place = |(partition, assignment): (Partition, &Assignment)| PlacedPartition {
             nodes: assignment.quorum.voters().iter().map(|it| it.0).collect(),
-            core_slot: self
-                .cluster
-                .core_slot(topic.partition(partition))
-                .unwrap_or_default(),
+            core_slot: self.cluster.core_slot(partition).unwrap_or_default(),
         };
         Some(MetadataRecord::Replicas {
             topic_id: topic.id.0,
-            first: 0,
-            min_insync: first.quorum.commit_size() as u32,
-            partitions: (0..).zip(self.assignments(topic)).map(place).collect(),
+            first: partitions.start,
+            min_insync: self.placed_commit_size(topic)? as u32,
+            partitions: self.assignments(topic, partitions).map(place).collect(),
         })
     }
 
-    /// What clients have deleted of it.
-    fn deletions<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = MetadataRecord> + 'a {
-        let of_topic = topic.partition(0)..topic.partition(topic.partitions);
-        let deletions = self.first_kept.range(of_topic);
+    /// What clients have deleted of these partitions.
+    fn deletions(
+        &self,
+        topic: &Topic,
+        partitions: Range<u32>,
+    ) -> impl Iterator<Item = MetadataRecord> {
+        let keys = topic.partition(partitions.start)..topic.partition(partitions.end);
+        let deletions = self.first_kept.range(keys);
         deletions.map(
             |((topic_id, partition), before)| MetadataRecord::RecordsDeleted {
                 topic_id: topic_id.0,
@@ -150,72 +238,6 @@ impl Image {
                 before: before.0,
             },
         )
-    }
-
-    /// Who leads its partitions. They come in front of the nodes, or the preferred ones would lead anew.
-    fn leaders<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = MetadataRecord> + 'a {
-        let led = (0..).zip(self.assignments(topic));
-        led.filter_map(|(partition, assignment)| {
-            let elected = Record::Elect {
-                partition: topic.partition(partition),
-                epoch: assignment.epoch,
-                leader: assignment.leader?,
-                counted: Vec::new(),
-                version: 0,
-            };
-            Some((&elected).into())
-        })
-    }
-
-    /// Which partitions of a topic are pinned, are moved by the controller, or lack a replaced replica.
-    fn placement_notes<'a>(
-        &'a self,
-        topic: &'a Topic,
-    ) -> impl Iterator<Item = MetadataRecord> + 'a {
-        let noted = (0..)
-            .zip(self.assignments(topic))
-            .filter(|(_, it)| it.is_pinned || it.is_automatic || !it.target.restores.is_empty());
-        noted.map(|(partition, assignment)| {
-            MetadataRecord::placement_note(
-                topic.partition(partition),
-                [assignment.is_pinned, assignment.is_automatic],
-                &assignment.target.restores,
-            )
-        })
-    }
-
-    /// The voters of its partitions where they are not those that it was created with.
-    fn changed_voters<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = MetadataRecord> + 'a {
-        let commit_size = |it: &Assignment| it.quorum.commit_size();
-        let first = self.assignments(topic).next().map(commit_size);
-        let is_changed = move |(_, assignment): &(i32, &Assignment)| {
-            assignment.version > 0 || Some(commit_size(assignment)) != first
-        };
-        let changed = (0..).zip(self.assignments(topic)).filter(is_changed);
-        let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
-        changed.map(move |(partition, assignment)| {
-            MetadataRecord::VotersAre(Box::new(Voters {
-                topic_id: topic.id.0,
-                partition,
-                version: assignment.version,
-                voters: ids(assignment.quorum.voters()),
-                commit_size: assignment.quorum.commit_size() as u32,
-                nodes: ids(&assignment.target.nodes),
-                former: ids(&assignment.former),
-            }))
-        })
-    }
-
-    fn unclean_epochs<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = MetadataRecord> + 'a {
-        (0..)
-            .zip(self.assignments(topic))
-            .filter_map(|(partition, assignment)| {
-                Some(MetadataRecord::UncleanEpoch {
-                    topic_id: topic.id.0,
-                    partition,
-                    epoch: assignment.unclean_epoch?.0,
-                })
-            })
     }
 
     fn balancing(&self) -> impl Iterator<Item = MetadataRecord> {
@@ -249,6 +271,50 @@ impl Image {
     }
 }
 
+/// A partition's leader. It precedes the nodes in a snapshot, or the preferred replica would lead anew.
+fn leader(partition: Partition, assignment: &Assignment) -> Option<MetadataRecord> {
+    let elected = Record::Elect {
+        partition,
+        epoch: assignment.epoch,
+        leader: assignment.leader?,
+        counted: Vec::new(),
+        version: 0,
+    };
+    Some((&elected).into())
+}
+
+fn voters((topic, index): Partition, assignment: &Assignment) -> MetadataRecord {
+    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+    MetadataRecord::VotersAre(Box::new(Voters {
+        topic_id: topic.0,
+        partition: index.0,
+        version: assignment.version,
+        voters: ids(assignment.quorum.voters()),
+        commit_size: assignment.quorum.commit_size() as u32,
+        nodes: ids(&assignment.target.nodes),
+        former: ids(&assignment.former),
+    }))
+}
+
+fn unclean_epoch((topic, index): Partition, assignment: &Assignment) -> Option<MetadataRecord> {
+    Some(MetadataRecord::UncleanEpoch {
+        topic_id: topic.0,
+        partition: index.0,
+        epoch: assignment.unclean_epoch?.0,
+    })
+}
+
+/// For a partition that is pinned, is moved by the controller, or lacks the replica of a replaced node.
+fn placement_note(partition: Partition, assignment: &Assignment) -> Option<MetadataRecord> {
+    let flags = [assignment.is_pinned, assignment.is_automatic];
+    let restores = &assignment.target.restores;
+    let is_noted = flags.contains(&true) || !restores.is_empty();
+    is_noted.then(|| MetadataRecord::placement_note(partition, flags, restores))
+}
+
+#[cfg(test)]
+mod part_tests;
+
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
@@ -261,7 +327,7 @@ mod tests {
     use crate::config::TopicConfig;
     use crate::image::Effect;
 
-    fn register(node: i32, replaces: Option<u64>) -> MetadataRecord {
+    pub(super) fn register(node: i32, replaces: Option<u64>) -> MetadataRecord {
         let node = NodeId(node);
         let record = Record::Register {
             registration: Registration {

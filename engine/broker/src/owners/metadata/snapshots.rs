@@ -43,7 +43,7 @@ impl Draft {
         for _ in 0..count {
             if let Some(record) = self.left.next() {
                 self.encoder.push(&record, now_ms);
-            } else if let Some(part) = self.next {
+            } else if let Some(part) = self.next.take() {
                 let mut records = Vec::new();
                 self.next = image.snapshot_part(part, &mut records);
                 self.left = records.into_iter();
