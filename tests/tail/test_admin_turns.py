@@ -12,32 +12,16 @@ from kit import machine, messages
 from kit.cluster import Cluster
 from tail import many_topics
 from tail.crowded_node import NUMBERS, version_of
+from tail.teams import SETTINGS, TEAM_SIZE, acls, users
 from tail.turn_meter import MARKS, check, turn_meter
 
 pytestmark = MARKS
-TEAMS, TEAM_SIZE, NODES = 20, 100, 3
+TEAMS, NODES = 20, 3
 TOPICS = [f"topic-{it:04}" for it in range(TEAM_SIZE)]
-ANY, LITERAL, READ, WRITE, ALLOW, SHA_256 = 1, 3, 3, 4, 3, 1
+ANY, SHA_256 = 1, 1
 ELECTION_NOT_NEEDED = 84
-SETTINGS = ["authorization_mode=audit", "super_users=User:ANONYMOUS"]
 # The other nodes apply a change, and leaders hand over, after the response.
 APPLY_SECONDS, HANDOVER_SECONDS = 0.1, 1
-
-
-def users(team):
-    return [f"service-{it}-of-team-{team}" for it in range(TEAM_SIZE)]
-
-
-def acls(team, suffix=""):
-    """Each user reads and writes one topic. The fields of a filter have a suffix."""
-    return [
-        {
-            f"resource_type{suffix}": many_topics.TOPIC_RESOURCE, f"resource_name{suffix}": user,
-            f"pattern_type{suffix}": LITERAL, f"principal{suffix}": f"User:{user}",
-            f"host{suffix}": "*", "operation": operation, "permission_type": ALLOW,
-        }
-        for user in users(team) for operation in (READ, WRITE)
-    ]
 
 
 def rotated_replicas(team):

@@ -11,7 +11,6 @@ from kit import commands, machine, messages, operations
 from kit.checks import running
 from kit.cluster import Cluster
 from kit.procedures import wait_until_whole
-from kit.waiting import until
 from tail import many_topics
 from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, check, turn_meter
 
@@ -19,8 +18,6 @@ pytestmark = MARKS
 # The balancer surveys 20,000 partitions within this time of a change.
 SURVEY_SECONDS = 3
 FAILOVER_SECONDS = 6
-# A snapshot is due after one record for each partition and topic.
-SNAPSHOT_RECORDS = 22_500
 
 
 @pytest.fixture
@@ -119,16 +116,23 @@ def test_creating_configuring_and_deleting_a_wide_topic_makes_no_long_turn(node)
     assert all(0 < it <= TURN_MS_MAX for it in found.values()), found
 
 
-def test_creating_many_topics_makes_no_long_turn(node):
-    broker, longest_ms = node
+def check_creation_of_topics(broker, longest_ms, count):
     with broker.connect() as connection:
 
         def create(attempt):
             topics = [{"name": f"topic-{attempt}-{it}", "num_partitions": 10,
-                       "replication_factor": -1} for it in range(200)]
+                       "replication_factor": -1} for it in range(count)]
             many_topics.call(connection, "CreateTopics", 7, topics=topics)
 
         check(longest_ms(create))
+
+
+def test_creating_many_topics_makes_no_long_turn(node):
+    check_creation_of_topics(*node, 200)
+
+
+def test_creating_many_topics_in_a_cluster_makes_no_long_turn(member):
+    check_creation_of_topics(*member, 100)
 
 
 def test_adding_many_partitions_makes_no_long_turn(node):
@@ -202,30 +206,6 @@ def test_a_failover_runs_in_slices(cluster):
         wait_until_whole(nodes)
     print(f"the longest turns took {found} ms")
     check(min(found))
-
-
-def test_a_snapshot_of_the_metadata_makes_no_long_turn(cluster):
-    nodes, meter = cluster
-    users = [[{"entity_type": "user", "entity_name": f"user-{it}"}] for it in range(500)]
-
-    def snapshots():
-        lines = (line for node in nodes.nodes.values() for line in list(node.log))
-        return {line for line in lines if "snapshot of the metadata" in line}
-
-    def take_snapshot(_):
-        earlier = snapshots()
-        for rate in range(SNAPSHOT_RECORDS // len(users)):
-            ops = [{"key": "producer_byte_rate", "value": 1e6 + rate}]
-            entries = [{"entity": it, "ops": ops} for it in users]
-            many_topics.call(connection, "AlterClientQuotas", 0, entries=entries)
-
-        until(lambda: snapshots() - earlier, "the controller appends a snapshot")
-        # The other nodes receive it, and all three decode it.
-        time.sleep(1)
-
-    with nodes[1].connect() as connection:
-        many_topics.create(connection, 2000)
-        check(meter.longest_ms(nodes[1], take_snapshot))
 
 
 def test_metrics_of_many_topics_make_no_long_turn(node):

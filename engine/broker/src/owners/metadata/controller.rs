@@ -209,7 +209,7 @@ impl NodeMetadata {
     /// The store has dropped the appends from `from` on before they were durable.
     pub(crate) fn discarded(&mut self, cx: &mut Context<'_>, from: Offset, error: DiskError) {
         tracing::error!(%error, "a metadata change was aborted");
-        self.snapshots.pending.take_if(|(_, end)| *end > from);
+        self.snapshots.note_dropped(cx.now, from);
         // The next startup finds the entries and restores their topics again.
         self.restored.clear();
         if self.in_flight.take_if(|(end, _)| *end > from).is_some() {
@@ -265,12 +265,20 @@ impl NodeMetadata {
             self.submit(cx, origin, change);
         }
         self.complete_change(cx);
+
+        // A snapshot needs an applied log, which a busy node has only before its next decision.
+        if cx.core.stop.is_active() && cx.core.may_append(self.log.id) {
+            self.snapshots.end_turn(cx, &self.log);
+        } else {
+            self.snapshots.abort_draft();
+        }
+
         // Other nodes may act on a record before this disk has it, so a change waits for the whole log.
         while self.log.applied_here() == cx.core.store.log_end(self.log.id) {
             for entry in self.restored.extract_if(.., |_| queued.is_ok()) {
                 cx.core.store.discard(entry.path(), cx.out.disk());
             }
-            if self.defers_decisions && may_lag(cx.core) {
+            if (self.defers_decisions || self.snapshots.is_urgent()) && may_lag(cx.core) {
                 break;
             }
             match self.controller.step(&cx.core.image) {
@@ -286,11 +294,6 @@ impl NodeMetadata {
                     self.await_commit(cx, appended);
                 }
             }
-        }
-        if cx.core.stop.is_active() && cx.core.may_append(self.log.id) {
-            self.snapshots.end_turn(cx, &self.log);
-        } else {
-            self.snapshots.abort_draft();
         }
         if cx.core.image.tiers.is_used() {
             self.publish(cx);

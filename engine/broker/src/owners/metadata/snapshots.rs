@@ -1,13 +1,14 @@
 //! Keeps the metadata log short. The controller appends a snapshot of its image, and deletes the records
 //! before it once every voter has it, or the log has grown by as many records again.
 //!
-//! A large snapshot is encoded in slices. Changes do not wait for it: any append discards the draft.
+//! A large snapshot is encoded in slices, and any append discards the draft. If that keeps happening,
+//! clients' changes wait for the next draft. Elections never wait.
 //!
 //! Only an empty node can load a snapshot from another node. One that was away for too long restarts to
 //! load it.
 
 use highwater_base::mutants::mutant;
-use highwater_base::{Offset, Timestamp};
+use highwater_base::{Now, Offset, Timestamp};
 use highwater_meta::image::SnapshotPart;
 use highwater_meta::record::BatchEncoder;
 use highwater_meta::{Image, MetadataRecord};
@@ -23,8 +24,14 @@ const RETRY_MS: u64 = 10_000;
 /// The pause between two slices of a draft, and after a discarded one.
 const SLICE_MS: u64 = 1;
 const DISCARDED_MS: u64 = 1_000;
-/// After this many discarded drafts the next one is encoded at once, so that a busy log stays short.
-const DISCARDED_MAX: u32 = 8;
+/// After this many discarded drafts, clients' changes wait for the next ones.
+const DISCARDED_UNTIL_URGENT: u32 = 4;
+/// The slices of such a draft are this many times as large, which shortens the wait.
+const URGENT_SLICE_FACTOR: usize = 4;
+/// After this many, the next one is encoded at once, so that the log stays short under endless elections.
+const DISCARDED_MAX: u32 = 32;
+/// Encoding the replicas of this many partitions takes about as long as a small record.
+const PLACEMENTS_PER_RECORD: usize = 2;
 
 /// A snapshot that is being encoded.
 #[derive(Debug)]
@@ -38,11 +45,16 @@ struct Draft {
 }
 
 impl Draft {
-    /// Encodes at most `count` records, and returns whether the snapshot is complete.
+    /// Encodes `count` small records or fewer large ones, and returns whether the snapshot is complete.
     fn encode(&mut self, image: &Image, count: usize, now_ms: Timestamp) -> bool {
-        for _ in 0..count {
+        let mut cost = 0;
+        while cost < count {
             if let Some(record) = self.left.next() {
                 self.encoder.push(&record, now_ms);
+                cost += 1;
+                if let MetadataRecord::Replicas { partitions, .. } = &record {
+                    cost += partitions.len() / PLACEMENTS_PER_RECORD;
+                }
             } else if let Some(part) = self.next.take() {
                 let mut records = Vec::new();
                 self.next = image.snapshot_part(part, &mut records);
@@ -80,6 +92,19 @@ impl Snapshots {
 
     pub fn deadline_ns(&self) -> Option<u64> {
         self.draft.as_ref().map(|_| self.not_before_ns)
+    }
+
+    /// Whether clients' changes wait for the draft.
+    pub fn is_urgent(&self) -> bool {
+        self.draft.is_some() && self.discarded >= DISCARDED_UNTIL_URGENT
+    }
+
+    /// The store has dropped the appends from `from` on.
+    pub fn note_dropped(&mut self, now: Now, from: Offset) {
+        if self.pending.take_if(|(_, end)| *end > from).is_some() {
+            // Another attempt at once would go ahead of every change, also of one that frees space.
+            self.not_before_ns = now.plus_ms(RETRY_MS);
+        }
     }
 
     /// This node may no longer append.
@@ -128,9 +153,10 @@ impl Snapshots {
             return;
         }
 
-        let count = match self.discarded < DISCARDED_MAX {
-            true => slice_records(cx.core),
-            false => usize::MAX,
+        let count = match self.discarded {
+            ..DISCARDED_UNTIL_URGENT => slice_records(cx.core),
+            DISCARDED_UNTIL_URGENT..DISCARDED_MAX => URGENT_SLICE_FACTOR * slice_records(cx.core),
+            DISCARDED_MAX.. => usize::MAX,
         };
         if !draft.encode(&cx.core.image, count, cx.now.wall_ms) {
             self.not_before_ns = cx.now.plus_ms(SLICE_MS);

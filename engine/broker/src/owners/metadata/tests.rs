@@ -200,12 +200,16 @@ fn a_standalone_node_shortens_its_metadata_log_while_it_runs() {
     );
 }
 
-#[test]
-fn a_change_during_a_long_snapshot_is_not_lost_with_the_log_before_it() {
-    const GROUPS: usize = snapshots::METADATA_RECORDS_MAX as usize + 1;
-    let (mut node, _) = with_three_records();
+const GROUPS: usize = snapshots::METADATA_RECORDS_MAX as usize + 1;
+
+fn queue(node: &mut TestNode, record: MetadataRecord) {
+    node.shard(0).owners.metadata.node().queue(record);
+}
+
+/// A node that has begun a snapshot of several slices.
+fn with_a_draft() -> (TestNode, ConnectionId) {
+    let (mut node, client) = with_three_records();
     node.shard(0).core.raised_format = u32::MAX;
-    let queue = |node: &mut TestNode, record| node.shard(0).owners.metadata.node().queue(record);
     for number in 0..GROUPS {
         let config = vec![("consumer.session.timeout.ms".to_owned(), "50000".to_owned())];
         queue(
@@ -221,7 +225,42 @@ fn a_change_during_a_long_snapshot_is_not_lost_with_the_log_before_it() {
         node.shard(1).core.image.group_settings.groups().len() == GROUPS
     });
     assert!(is_applied);
+    (node, client)
+}
 
+#[test]
+fn a_stream_of_changes_waits_for_a_snapshot_that_it_has_discarded_repeatedly() {
+    const CHANGES: usize = 80;
+    let (mut node, client) = with_a_draft();
+
+    let (mut responses, mut waits) = (0, 0);
+    for number in 0..CHANGES {
+        // One topic with one partition and one replica.
+        let body = format!(
+            "\0\0\0\x01\0\x03{number:03}\0\0\0\x01\0\x01{}",
+            "\0".repeat(13)
+        );
+        node.request(0, client, ApiKey::CreateTopics, 2, body.as_bytes());
+        node.settle();
+
+        let is_done = (0..20).any(|_| {
+            responses += node.answers(0, client, ApiKey::CreateTopics, 2).len();
+            waits += usize::from(responses == number);
+            node.pass_ms(100);
+            responses > number
+        });
+        assert!(is_done, "change {number} gets a response");
+    }
+
+    assert!(waits > 1, "the snapshot takes several slices, not {waits}");
+    assert!(node.shard(0).metadata_log_start() > Some(Offset(GROUPS as i64)));
+    node.restart_by_replay();
+    assert_eq!(node.shard(1).core.image.topic_count(), 1 + CHANGES);
+}
+
+#[test]
+fn a_change_during_a_long_snapshot_is_not_lost_with_the_log_before_it() {
+    let (mut node, _) = with_a_draft();
     queue(&mut node, MetadataRecord::ProducerIds { next: 7_000 });
     (0..30).for_each(|_| node.pass_ms(1));
     assert_eq!(
