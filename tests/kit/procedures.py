@@ -4,7 +4,7 @@ import json
 import shutil
 
 from kit import commands, operations
-from kit.cluster import NODES, Place, host_of
+from kit.cluster import NODES, Cluster, Place, host_of
 from kit.waiting import until
 
 FOURTH = NODES + 1
@@ -25,6 +25,19 @@ def wait_until_whole(cluster):
         return f"the cluster is whole again\n{status().stdout}"
 
     until(lambda: status().returncode == 0, what, LIMIT_S, LOOK_AGAIN_S)
+
+
+def wait_until_whole_except(cluster: Cluster, expected: set[str]) -> None:
+    """As `wait_until_whole`, while a fault goes on that causes these health conditions."""
+
+    def unexpected() -> list[object]:
+        done = commands.run(cluster.binary, "cluster", "status", "--json", address=cluster.address)
+        if not done.stdout:
+            return [done.stderr]
+        faults = (it for it in json.loads(done.stdout)["conditions"] if it["severity"] != "notice")
+        return [it for it in faults if it["name"] not in expected]
+
+    until(lambda: not unexpected(), lambda: f"the end of {unexpected()}", LIMIT_S, LOOK_AGAIN_S)
 
 
 def restart(cluster, node):

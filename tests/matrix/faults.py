@@ -30,6 +30,8 @@ PAUSE_S = (0.9, 1.4)
 # Before a pause new producers connect. After it they send to a leader that accepts records again.
 BEFORE_PAUSE_S, AFTER_PAUSE_S = 0.7, (1, 1.5)
 NODE_IDS = range(1, NODES + 1)
+# `cluster status` rightly fails with these while the bucket is down.
+OUTAGE_CONDITIONS = {"bucket-failing", "checkpoint-stale", "bucket-outage-fills-disk"}
 
 
 def alone(rng, ids):
@@ -360,7 +362,7 @@ class BucketFaults(Faults):
         kill = next(kills.tolerated(rng))
         kills.end()
         kills.settle()
-        procedures.wait_until_whole(self.cluster)
+        procedures.wait_until_whole_except(self.cluster, OUTAGE_CONDITIONS)
         yield fault._replace(told=f"with a kill and restart of {kill.told}")
 
         fault, moves = self.errors(), MoveFaults(self.site, self.load)
