@@ -24,9 +24,10 @@ AUDIT = """async () => (await axe.run({resultTypes: ["violations"]})).violations
 def node_modules(project: Path = WEB) -> Path:
     """The tools of package-lock.json, which are installed on first use."""
     stamp, lock = project / "node_modules" / ".package-lock.json", project / "package-lock.json"
-    if not stamp.exists() or stamp.stat().st_mtime < lock.stat().st_mtime:
-        packages.require(npm="npm")
-        packages.run(["npm", "ci", "--ignore-scripts", "--no-audit"], cwd=project)
+    with packages.locked(f"npm-{project.name}"):
+        if not stamp.exists() or stamp.stat().st_mtime < lock.stat().st_mtime:
+            packages.require(npm="npm")
+            packages.run(["npm", "ci", "--ignore-scripts", "--no-audit"], cwd=project)
     return Path(stamp.parent)
 
 

@@ -4,12 +4,14 @@ One cache directory has it all. A stamp holds the digest of what each part was b
 second run does nothing. A failure ends the program with the output of the failed command.
 """
 
+import contextlib
 import fcntl
 import hashlib
 import os
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 CACHES = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
@@ -65,14 +67,21 @@ def digest_of(*parts):
     return hashlib.sha256("\n".join(parts).encode()).hexdigest()
 
 
+@contextlib.contextmanager
+def locked(name: str) -> Iterator[None]:
+    """Tests run side by side, and an installation may begin by deleting its directory."""
+    path = CACHE / f"{name}.lock"
+    path.parent.mkdir(parents=True, exist_ok=True)
+    # The lock is read-only, because a step under sudo may have created it.
+    with open(os.open(path, os.O_RDONLY | os.O_CREAT, 0o644), "rb") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
 def stamped(name, digest, build):
     """Calls `build` unless the stamp of that name already holds the digest."""
     stamp = CACHE / f"{name}.stamp"
-    stamp.parent.mkdir(parents=True, exist_ok=True)
-    # Parts of the suite run side by side, and a build begins by deleting its directory.
-    # The lock is read-only, because a step under sudo may have created it.
-    with open(os.open(stamp.with_suffix(".lock"), os.O_RDONLY | os.O_CREAT, 0o644), "rb") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with locked(name):
         if not stamp.exists() or stamp.read_text() != digest:
             build()
             stamp.write_text(digest)
@@ -80,6 +89,7 @@ def stamped(name, digest, build):
 
 def conda_install(program: Path, *specifications: str) -> None:
     """Installs packages of conda-forge so that `program`, which is PREFIX/bin/NAME, exists."""
-    if not program.exists():
-        run(["micromamba", "create", "--yes", "--prefix", program.parents[1],
-             "--channel", "conda-forge", *specifications])
+    with locked("conda"):
+        if not program.exists():
+            run(["micromamba", "create", "--yes", "--prefix", program.parents[1],
+                 "--channel", "conda-forge", *specifications])
