@@ -2,7 +2,7 @@
 //! before it once every voter has it, or the log has grown by as many records again.
 //!
 //! A large snapshot is encoded in slices, and any append discards the draft. If that keeps happening,
-//! clients' changes wait for the next draft. Elections never wait.
+//! clients' changes wait for the next draft. A failover never waits.
 //!
 //! Only an empty node can load a snapshot from another node. One that was away for too long restarts to
 //! load it.
