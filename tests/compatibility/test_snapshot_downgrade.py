@@ -1,6 +1,5 @@
 """Until an upgrade is final, the last release has to load this one's snapshots of the metadata."""
 
-import itertools
 import re
 
 import pytest
@@ -8,8 +7,8 @@ import pytest
 from compatibility.releases import LAST
 from kit import messages
 from kit.cluster import Cluster
+from kit.metadata_snapshots import cause_snapshot, change_quotas
 from kit.procedures import command, wait_until_whole
-from kit.waiting import until
 
 pytestmark = [pytest.mark.full, pytest.mark.needs(LAST)]
 # A snapshot divides a topic after every 128 partitions.
@@ -31,24 +30,13 @@ def replicas(node):
     return {it["partition_index"]: it["replica_nodes"] for it in topic["partitions"]}
 
 
-def cause_snapshot(cluster):
-    users = [[{"entity_type": "user", "entity_name": str(it)}] for it in range(500)]
-    rates = itertools.count(1e6)
-
-    def change_quotas():
-        ops = [{"key": "producer_byte_rate", "value": next(rates)}]
-        entries = [{"entity": it, "ops": ops} for it in users]
-        with cluster[1].connect() as link:
-            assert not messages.errors(messages.call(link, "AlterClientQuotas", 0, entries=entries))
-
-    def is_appended():
-        change_quotas()
-        return "snapshot of the metadata" in cluster.said()
-
-    until(is_appended, "the controller appends a snapshot", 60)
-    # Meanwhile the nodes delete the records before it.
-    for _ in range(3):
-        change_quotas()
+def shorten_metadata_log(cluster):
+    users = [str(it) for it in range(500)]
+    with cluster[1].connect() as connection:
+        cause_snapshot(cluster, connection, users)
+        # Meanwhile the nodes delete the records before it.
+        for _ in range(2):
+            change_quotas(connection, users)
 
 
 def test_the_last_release_loads_the_snapshot_of_a_wide_topic(args, path):
@@ -60,7 +48,7 @@ def test_the_last_release_loads_the_snapshot_of_a_wide_topic(args, path):
 
         cluster.stop()
         start_with(cluster, args.binary)
-        cause_snapshot(cluster)
+        shorten_metadata_log(cluster)
         placed = replicas(cluster[1])
         assert len(placed) == PARTITIONS
         assert [placed[it] for it in MOVED] == [[3, 1]] * len(MOVED)

@@ -1,13 +1,12 @@
 """A snapshot of the metadata makes no long turn on the controller, or on the nodes that read it."""
 
-import itertools
 from functools import partial
 
 import pytest
 
 from kit import machine
 from kit.cluster import Cluster
-from kit.waiting import until
+from kit.metadata_snapshots import cause_snapshot
 from tail import many_topics, teams
 from tail.turn_meter import MARKS, check, turn_meter
 
@@ -44,29 +43,7 @@ CONTENTS = {
 @pytest.mark.parametrize("content", CONTENTS)
 def test_a_snapshot_of_a_busy_metadata_log_makes_no_long_turn(cluster, content):
     nodes, meter = cluster
-    users = [[{"entity_type": "user", "entity_name": it}] for it in teams.users(0)]
-    rates = itertools.count(1e6)
-
-    def snapshots():
-        lines = (line for node in nodes.nodes.values() for line in list(node.log))
-        return {line for line in lines if "snapshot of the metadata" in line}
-
-    def change_quotas():
-        ops = [{"key": "producer_byte_rate", "value": next(rates)}]
-        entries = [{"entity": it, "ops": ops} for it in users]
-        many_topics.call(connection, "AlterClientQuotas", 0, entries=entries)
-
-    def cause_snapshot(_):
-        earlier = snapshots()
-
-        def is_appended():
-            change_quotas()
-            return snapshots() - earlier
-
-        until(is_appended, "the controller appends a snapshot", interval_s=0.01)
-        # This responds when all nodes have decoded the snapshot.
-        change_quotas()
-
+    users = teams.users(0)
     with nodes[1].connect() as connection:
         CONTENTS[content](connection)
-        check(meter.longest_ms(nodes[1], cause_snapshot))
+        check(meter.longest_ms(nodes[1], lambda _: cause_snapshot(nodes, connection, users)))
