@@ -97,16 +97,24 @@ def latency_table(layout: Layout, rounds: Rounds) -> str:
     return pages.table(head, rows)
 
 
+def typical_slow_request(windows: Sequence[Window]) -> str:
+    """The broker's account of its slowest request, in the round nearest to the median p99.
+
+    A core keeps few requests, so slower ones of the warm-up can displace all those of a round.
+    """
+    middle_us = median(micros(windows, "p99"))
+    nearest_first = sorted(windows, key=lambda it: abs(it.latency["p99_us"] - middle_us))
+    request = next(filter(None, (it.slowest for it in nearest_first)), None)
+    return explained(request) if request else "none: other requests were slower in every round"
+
+
 def slow_requests_table(results: dict[Layout, Rounds]) -> str:
-    """The broker's account of its slowest request, in the round with the median p99."""
-    rows = []
-    for layout, rounds in results.items():
-        for (situation, side), windows in rounds.items():
-            middle = sorted(windows, key=lambda it: it.latency["p99_us"])[len(windows) // 2]
-            if side == HIGHWATER and middle.slowest:
-                rows.append([str(layout), situation, explained(middle.slowest)])
-    head = ["layout", "situation", "slowest request of the median round"]
-    return pages.table(head, rows) if rows else ""
+    rows = (
+        [str(layout), situation, typical_slow_request(windows)]
+        for layout, rounds in results.items()
+        for (situation, side), windows in rounds.items() if side == HIGHWATER
+    )
+    return pages.table(["layout", "situation", "slowest request of a typical round"], rows)
 
 
 def plot(results: dict[Layout, Rounds], path: Path) -> None:

@@ -34,12 +34,27 @@ def test_targets_depend_on_the_number_of_nodes_and_a_miss_is_bold():
     assert [row[2:] for row in pages.rows(table + "\n")] == one + three
 
 
-def test_the_slow_request_is_that_of_the_median_round():
-    def window(ms):
-        slowest = {"unread_ns": 0, "stages": {"disk_ns": ms * 1e6}, "longest_turn": None,
-                   "write_bytes_ahead": 5e5}
-        return Window({"p99_us": ms}, slowest=slowest)
+def slow_window(ms, is_reported=True):
+    slowest = {"unread_ns": 0, "stages": {"disk_ns": ms * 1e6}, "longest_turn": None,
+               "write_bytes_ahead": 5e5}
+    return Window({"p99_us": ms}, slowest=slowest if is_reported else None)
 
-    rounds = {("bulk", HIGHWATER): [window(9), window(1), window(4)]}
-    table = slow_requests_table({Layout("xfs-disk", 1): rounds})
-    assert pages.rows(table + "\n") == [["xfs-disk, 1 node", "bulk", "disk 4.0 ms, 0.5 MB pending"]]
+
+def slow_requests(*rounds):
+    table = slow_requests_table({Layout("xfs-disk", 1): {("bulk", HIGHWATER): list(rounds)}})
+    return pages.rows(table + "\n")
+
+
+def test_the_slow_request_is_that_of_the_median_round():
+    rows = slow_requests(slow_window(9), slow_window(1), slow_window(4))
+    assert rows == [["xfs-disk, 1 node", "bulk", "disk 4.0 ms, 0.5 MB pending"]]
+
+
+def test_the_nearest_round_stands_in_for_a_median_round_without_a_slow_request():
+    rows = slow_requests(slow_window(9), slow_window(1), slow_window(4, is_reported=False))
+    assert rows == [["xfs-disk, 1 node", "bulk", "disk 1.0 ms, 0.5 MB pending"]]
+
+
+def test_a_situation_without_any_slow_request_keeps_its_row():
+    rows = slow_requests(slow_window(4, is_reported=False))
+    assert rows == [["xfs-disk, 1 node", "bulk", "none: other requests were slower in every round"]]
