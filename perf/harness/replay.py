@@ -37,6 +37,8 @@ ROUNDS, VOLUMES = 3, volumes.NAMES
 PEERS = ("kafka", "nats")
 GENERATOR = "generator alone"
 WARM_UP_S_MAX = 75
+# The share of the baseline's throughput that a new build has to keep.
+OVER_BASELINE = 0.95
 # Kafka is warm when so many windows have not been better, by this factor, than all before them.
 LEVEL_WINDOWS, GROWTH = 3, 1.1
 # Kafka is stopped while others are measured, which its controller must not take for a failure.
@@ -162,6 +164,19 @@ def targets_table(results: dict[str, dict[str, Rounds]]) -> str:
                         "bytes per CPU second; ≥ 2, compressed ≥ 1.1"], rows)
 
 
+def baseline_table(results: dict[str, dict[str, Rounds]]) -> str:
+    """Medians of the rounds' ratios to the other build."""
+    rows = []
+    for volume, clients in results.items():
+        for client, rounds in clients.items():
+            if "baseline" in rounds:
+                pairs = zip(rounds["Highwater"], rounds["baseline"], strict=True)
+                rate = median([ours.mb_per_s / theirs.mb_per_s for ours, theirs in pairs])
+                rows.append([volume, client, judged(rate, rate >= OVER_BASELINE)])
+    head = ["over the baseline", "client", f"throughput; target ≥ {OVER_BASELINE}"]
+    return pages.table(head, rows)
+
+
 def generator_row(client: str, by_volume: Sequence[Rounds]) -> list[str]:
     alone = [it for rounds in by_volume for it in rounds[GENERATOR]]
     best = max(median([it.mb_per_s for it in samples]) for rounds in by_volume
@@ -190,6 +205,7 @@ def measure(bench: Bench, options: Namespace, mounted: Sequence[Volume]) -> list
     rows = (generator_row(it, [one[it] for one in results.values()]) for it in options.clients)
     return [
         *([targets_table(results)] if peer else []),
+        *([baseline_table(results)] if options.baseline else []),
         "Throughput in MB/s:", broker_table(results, lambda it: it.mb_per_s),
         "CPU seconds per GB, of the whole machine less the generator:",
         broker_table(results, lambda it: it.cpu_s_per_gb), pages.table(head, rows),

@@ -11,7 +11,8 @@ from harness.durable import busiest_core, forwarding_pair
 from harness import machine
 from harness.machine import ATTEMPTS, CannotMeasure, Noise
 from harness.report import KEYS, as_json, number, spread, table
-from harness.replay import has_levelled
+from harness.replay import baseline_table, has_levelled
+from kit import pages
 
 pytestmark = pytest.mark.middle
 
@@ -21,6 +22,16 @@ class WarmUpTest(unittest.TestCase):
         self.assertFalse(has_levelled([3, 3, 3, 3]))
         self.assertFalse(has_levelled([3, 5, 9, 8, 20, 9]))
         self.assertTrue(has_levelled([3, 9, 20, 21, 18, 20]))
+
+
+def test_the_ratio_to_a_baseline_pairs_the_rounds_and_a_miss_is_bold():
+    def rounds(ours, theirs):
+        sides = {"Highwater": ours, "baseline": theirs}
+        return {side: [SimpleNamespace(mb_per_s=it) for it in sides[side]] for side in sides}
+
+    clients = {"java": rounds([1, 2, 9], [2, 4, 3]), "librdkafka": rounds([95], [100]), "nats": {}}
+    rows = pages.rows(baseline_table({"xfs-disk": clients}) + "\n")
+    assert rows == [["xfs-disk", "java", "**0.50**"], ["xfs-disk", "librdkafka", "0.95"]]
 
 
 class ReportTest(unittest.TestCase):
