@@ -149,6 +149,15 @@ impl Replica {
             "a follower has promised its epoch"
         );
         assert!(!self.is_truncating, "one truncation runs at a time");
+        self.is_behind = true;
+
+        // A leader only appends, so it has sent this Lead before the last records here. It may have
+        // committed them with this replica's acknowledgement. It repeats its Lead if it needs a response.
+        let is_outdated = log.last_epoch() == lead.epoch && lead.end < log.end;
+        if is_outdated && !mutant("P54") {
+            return;
+        }
+
         let point = sync_point(log, &lead.epochs, lead.end);
         let common = point.epoch.unwrap_or(Epoch(0));
         // The leader's log may have lost its beginning to retention since: what is there was committed.
@@ -174,7 +183,6 @@ impl Replica {
             oldest_epoch,
             corrupt_at: None,
         });
-        self.is_behind = true;
         if is_behind_start {
             self.is_truncating = true;
             out.push(Output::Reset { to: lead.first });
@@ -420,6 +428,71 @@ mod tests {
         assert!(replica.may_be_read());
         replica.promise(Epoch(5), &mut out);
         assert!(!replica.may_be_read(), "another one is about to lead");
+    }
+
+    /// A replica with 20 records of epoch 4, of which it knows 10 as committed, gets a Lead of a log that
+    /// has `kept` of them. Returns the replica and its outputs.
+    fn led_by_shorter_log(epoch: Epoch, kept: Offset) -> (Replica, Vec<Output>) {
+        let [me, leader] = [1, 2].map(|node| Incarnation {
+            node: NodeId(node),
+            registration: 7,
+        });
+        let log = Log {
+            first: Offset(0),
+            start: Offset(0),
+            committed: Offset(10),
+            durable: Offset(20),
+            intact: Offset(20),
+            end: Offset(20),
+            epochs: &[(Epoch(4), Offset(0))],
+        };
+        let current = Lead {
+            epoch: Epoch(4),
+            epochs: log.epochs.to_vec(),
+            first: Offset(0),
+            end: log.end,
+            committed: Offset(0),
+            version: 0,
+        };
+        let mut replica = Replica::new(me, Epoch(4), &log, true);
+        replica.receive(
+            &log,
+            leader,
+            Message::Lead(current.clone()),
+            &mut Vec::new(),
+        );
+        assert!(replica.is_led() && !replica.is_behind());
+
+        let mut shorter = Lead {
+            epoch,
+            end: kept,
+            ..current
+        };
+        if epoch > Epoch(4) {
+            shorter.epochs.push((epoch, kept));
+        }
+        let mut out = Vec::new();
+        replica.receive(&log, leader, Message::Lead(shorter), &mut out);
+        (replica, out)
+    }
+
+    #[test]
+    fn only_a_later_epoch_truncates_records() {
+        for kept in [5, 10, 19].map(Offset) {
+            let (_, out) = led_by_shorter_log(Epoch(4), kept);
+            assert_eq!(out, [], "an outdated Lead with {kept} records");
+        }
+
+        let (to, upto_epoch) = (Offset(10), Epoch(4));
+        let (_, out) = led_by_shorter_log(Epoch(5), to);
+        assert_eq!(out, [Output::Truncate { to, upto_epoch }]);
+    }
+
+    #[test]
+    fn a_replica_that_rejects_its_leader_is_out_of_sync() {
+        let (replica, out) = led_by_shorter_log(Epoch(5), Offset(5));
+        assert!(matches!(out[..], [Output::Notice(Notice::Conflict { .. })]));
+        assert!(replica.is_out_of_sync());
     }
 
     /// The metadata that it does not know yet may take its log away, and give it an empty one.
