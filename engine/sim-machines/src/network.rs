@@ -18,6 +18,8 @@ const MS: u64 = 1_000_000;
 const CONNECT_MS: u64 = 500;
 /// Bytes whose packet was lost arrive so much later (the least timeout of Linux).
 const RETRANSMIT_MS: u64 = 200;
+/// The longest time for which a new connection stalls: five retransmission timeouts in a row.
+const STALL_MS: u64 = 6_200;
 /// On a link of limited bandwidth, bytes arrive in pieces of this size.
 const PIECE_BYTES: usize = 16 << 10;
 /// The port of the first machine.
@@ -96,6 +98,8 @@ pub struct Network {
     arrivals: BTreeMap<(u64, u64), (Place, Arrival)>,
     /// Nothing gets from one machine to another before this moment.
     cuts: BTreeMap<(usize, usize), u64>,
+    /// Before this moment, connections that one machine accepts from another may stall.
+    stalls: BTreeMap<(usize, usize), u64>,
     /// The key in `arrivals` of the latest [`Arrival::Drained`] of each connection.
     drains: BTreeMap<ConnectionId, (u64, u64)>,
     next: u64,
@@ -116,6 +120,7 @@ impl Network {
             ends: BTreeMap::new(),
             arrivals: BTreeMap::new(),
             cuts: BTreeMap::new(),
+            stalls: BTreeMap::new(),
             drains: BTreeMap::new(),
             next: 0,
             datagrams: Datagrams::Arrive,
@@ -244,6 +249,27 @@ impl Network {
         }
     }
 
+    /// Resets the connections between two machines. Half of those that `from` accepts from `to` before
+    /// `until_ns` then deliver nothing to `to` for some seconds, so that later ones overtake them.
+    pub fn stall_new_connections(&mut self, now_ns: u64, from: usize, to: usize, until_ns: u64) {
+        self.stalls.insert((from, to), until_ns);
+
+        let is_between = |end: &End| (end.place.machine, end.other_machine) == (from, to);
+        let open = self.ends.iter().filter(|(_, end)| is_between(end));
+        for id in Vec::from_iter(open.map(|(id, _)| *id)) {
+            self.close(now_ns, id);
+        }
+    }
+
+    /// For how long a connection that `from` accepts now delivers nothing to `to`.
+    fn stall_ns(&mut self, now_ns: u64, from: usize, to: usize) -> u64 {
+        let until_ns = self.stalls.get(&(from, to));
+        match until_ns.is_some_and(|it| now_ns < *it) && self.prng.chance(1, 2) {
+            true => self.prng.below(STALL_MS * MS),
+            false => 0,
+        }
+    }
+
     /// Limits what a machine sends on its connections from now on; `None` lifts the limit.
     pub fn limit_bandwidth(&mut self, machine: usize, bytes_per_second: Option<u64>) {
         self.uplinks[machine] = bytes_per_second;
@@ -279,6 +305,7 @@ impl Network {
     /// All ways are free from now on.
     pub fn heal(&mut self) {
         self.cuts.clear();
+        self.stalls.clear();
         self.uplinks.fill(None);
         self.loss_percent = 0;
     }
@@ -329,15 +356,16 @@ impl Network {
         let core = CoreId(self.prng.below(cores.into()) as u16);
         let there = Place { machine, core };
         let (here_id, there_id) = (ConnectionId(self.number()), ConnectionId(self.number()));
-        for (place, id, other, other_machine) in [
-            (place, here_id, there_id, machine),
-            (there, there_id, here_id, place.machine),
+        let stall_ns = self.stall_ns(now_ns, machine, place.machine);
+        for (place, id, other, other_machine, arrives_ns) in [
+            (place, here_id, there_id, machine, back_ns),
+            (there, there_id, here_id, place.machine, back_ns + stall_ns),
         ] {
             let end = End {
                 place,
                 other,
                 other_machine,
-                arrives_ns: back_ns,
+                arrives_ns,
                 leaves_ns: 0,
             };
             self.ends.insert(id, end);
@@ -393,7 +421,9 @@ impl Network {
         };
         let arrives_ns = self.arrives_ns(now_ns, end.place.machine, end.other_machine);
         if let Some(other) = self.ends.remove(&end.other) {
-            let there_ns = end.arrives_ns.max(arrives_ns).max(self.last_for(end.other));
+            // A host reads nothing that arrives together with the close, so that may come a little later.
+            let last_ns = end.arrives_ns.max(self.last_for(end.other));
+            let there_ns = arrives_ns.max(last_ns + self.prng.below(MS));
             self.push(there_ns, other.place, Arrival::Closed(end.other));
         }
     }

@@ -63,6 +63,7 @@ counts! {
     stalled_disks: "stalled disks",
     wrong_clocks: "wrong clocks",
     disconnects: "disconnects",
+    stalled_connections: "stalls of new connections",
     one_way_partitions: "one-way network partitions",
     isolated_nodes: "isolated nodes",
     narrow_links: "narrow links",

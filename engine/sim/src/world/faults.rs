@@ -193,8 +193,13 @@ impl World {
             return;
         }
         let other = detail.below(self.guest() as u64 + 1) as usize;
-        if other != node && detail.chance(3, 4) {
-            let (from, to, ms) = (node + 1, other + 1, ns / MS);
+        let (from, to, ms) = (node + 1, other + 1, ns / MS);
+        if other != node && other < self.shape.nodes && detail.chance(1, 3) {
+            self.note(|| format!("new connections from node {to} to {from} stall for {ms} ms"));
+            self.counts().stalled_connections += 1;
+            let network = &mut self.machines.network;
+            network.stall_new_connections(now_ns, node, other, now_ns + ns);
+        } else if other != node && detail.chance(3, 4) {
             self.note(|| format!("nothing gets from machine {from} to {to} for {ms} ms"));
             self.counts().one_way_partitions += 1;
             self.machines.network.cut(node, other, now_ns + ns);
