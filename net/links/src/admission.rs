@@ -208,6 +208,14 @@ impl Admission {
         is_new && now.reached(since.plus_ms(SILENT_MS))
     }
 
+    /// Whether the founding still waits for a conclusive greeting of this node.
+    pub fn awaits(&mut self, node: NodeId) -> bool {
+        !self.knows_history()
+            && self
+                .contact(node)
+                .is_some_and(|it| !matches!(it, Contact::Agreed))
+    }
+
     /// A connection to a node was refused or has timed out.
     pub fn unreachable(&mut self, node: NodeId) {
         if let Some(contact) = self.contact(node) {

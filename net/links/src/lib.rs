@@ -15,14 +15,14 @@
 //! there is only the first, which carries both.
 //!
 //! Both ends dial, because only who dials learns that nobody listens any more, which is the fastest sign
-//! that a process has ended. So two connections may come about. Both ends keep the one that the node with
-//! the lower id has dialled, and the later one of two that the same node has; but a process that has
-//! started since replaces all that was before it.
+//! that a process has ended. So two connections may come about. If their greetings cross, both ends keep
+//! the one that the node with the lower id has dialled. Of two that the same node has dialled they keep the
+//! later one, and a process that has started since replaces all that was before it.
 //!
 //! A link that breaks and one that is replaced are the same to the host: what was sent on it may not have
 //! arrived, and on the next one everything begins anew ([`highwater_peer::Lane`]). Whoever has nothing to
 //! say sends an empty frame now and then; a link on which no byte arrives for too long is closed, and
-//! dialled until the node answers.
+//! dialled until the node answers. A frame never arrives after one that was sent later to the same lane.
 //!
 //! Nodes are linked only if they belong to the same history of the cluster: see `admission`.
 

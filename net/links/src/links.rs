@@ -489,6 +489,10 @@ impl Links {
         let target = Target::of_ticket(ticket);
         let peer = target.peer;
         match connected {
+            // A greeting could make the other end switch to this connection: see `greeting`.
+            Ok(connection) if self.needs_no_dial(target) => {
+                out.close(connection, lost("the other end has connected first"));
+            }
             Ok(connection) => {
                 if self.admission.reached(now, peer.node)
                     && self.reported.iter().all(|it| it.0 != peer.node)

@@ -46,6 +46,8 @@ struct Core {
     control_lanes: Vec<NodeId>,
     ended: Vec<i32>,
     heard: Vec<Peer>,
+    /// The term of the last ballot of each core. Those who send several number them.
+    terms: BTreeMap<Peer, Epoch>,
     counts: Rc<Counts>,
 }
 
@@ -126,7 +128,11 @@ impl Service for Core {
                 from, mut entries, ..
             }) => {
                 while let Some(entry) = entries.take_next().expect("it is whole") {
-                    assert!(matches!(entry, Entry::Ballot(_)), "{entry:?}");
+                    let Entry::Ballot(Ballot::StaleTerm { term }) = entry else {
+                        panic!("{entry:?}");
+                    };
+                    let before = self.terms.insert(from, term);
+                    assert!(before < Some(term), "{term:?} arrives after {before:?}");
                     self.heard.push(from);
                 }
                 FrameVerdict::Continue
@@ -278,6 +284,7 @@ impl World {
             control_lanes: Vec::new(),
             ended: Vec::new(),
             heard: Vec::new(),
+            terms: BTreeMap::new(),
             counts: Rc::clone(&self.counts),
         }
     }
@@ -417,6 +424,44 @@ fn nodes_that_dial_each_other_at_once_never_lose_each_other() {
         let mut world = World::new(seed);
         world.run(200 * MS);
         assert_eq!(world.counts.gaps.get(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_connection_that_was_overtaken_delivers_nothing() {
+    const STEP_NS: u64 = 50 * MS;
+    const STEPS: u32 = 200;
+    const STEPS_WITH_FAULTS: u32 = 40;
+
+    for seed in 0..20 {
+        let mut world = World::new(seed);
+        let places: Vec<Place> = world.machines.services().map(|it| it.0).collect();
+        for step in 1..=STEPS {
+            let now_ns = world.now_ns();
+            let [from, to] = [0; 2].map(|_| world.prng.below(NODES as u64) as usize);
+            if step <= STEPS_WITH_FAULTS {
+                let network = &mut world.machines.network;
+                network.stall_new_connections(now_ns, from, to, now_ns + STEP_NS);
+            }
+
+            // The cores check the order of what they receive.
+            for place in &places {
+                world.machines.step(*place, |core, _, _| {
+                    for peer in core.up.keys() {
+                        let term = Epoch(step.try_into().expect("it is small"));
+                        let link = core.links.to(*peer).expect("it is up");
+                        link.frame().ballot(Ballot::StaleTerm { term });
+                    }
+                });
+            }
+            world.run(now_ns + STEP_NS);
+        }
+
+        for (place, core) in world.machines.services() {
+            let partners = world.partners(place);
+            let is_linked = partners.keys().all(|peer| core.up.contains_key(peer));
+            assert!(is_linked, "seed {seed}: {place:?}");
+        }
     }
 }
 

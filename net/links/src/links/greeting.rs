@@ -1,11 +1,15 @@
 //! The first frames of a connection: each end checks the other, and the connection becomes a link.
+//!
+//! The end that accepts a connection sends on it at once, and lost packets can hold that up for seconds.
+//! Meanwhile it may give the connection up and continue on another one. So a core never has both a link and
+//! an unanswered dial to the same target: the dial could bring older frames than those of the link.
 
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, NodeId, Now};
 use highwater_peer::{Entry, Frame, Hello, Lane, PROTOCOL};
 use highwater_port::{CloseReason, ConnectionId, Outbox, SendPiece};
 
-use super::{Event, Greeting, Links, Peer, Process, Target, lost, refusal};
+use super::{Event, GREETING_MS, Greeting, Links, Peer, Process, Target, lost, refusal};
 use crate::admission::Rejection;
 use crate::link::Link;
 use crate::redial::Redial;
@@ -202,6 +206,37 @@ impl Links {
         Ok(None)
     }
 
+    /// Whether a link makes a dial to its target needless. An older release shows only by its response
+    /// that it agrees to a founding.
+    pub(super) fn needs_no_dial(&mut self, target: Target) -> bool {
+        self.known(target).is_some_and(|it| it.link.is_some())
+            && !self.admission.awaits(target.peer.node)
+            && !mutant("P55")
+    }
+
+    /// Whether this core has greeted a target so recently that the response is probably on its way.
+    fn expects_response(&self, now: Now, target: Target) -> bool {
+        self.greetings.iter().any(|greeting| {
+            let greeted_ns = greeting.until_ns - GREETING_MS * 1_000_000;
+            greeting.dialled == Some(target) && !now.reached(greeted_ns + self.timeout_ns)
+        })
+    }
+
+    /// Ignores the responses to earlier dials of a target that now has a link.
+    fn abandon_dials(&mut self, now: Now, target: Target) {
+        // An older release may use a dial that loses, until the response to its own arrives.
+        let delay_ns = match target.peer.node < self.me.node {
+            true => self.timeout_ns,
+            false => 0,
+        };
+        while self.needs_no_dial(target)
+            && let Some(dial) = self.take_greeting(|it| it.dialled == Some(target))
+        {
+            self.superseded
+                .push((dial.connection, now.monotonic_ns + delay_ns));
+        }
+    }
+
     /// Makes a connection the link to a target, unless a better one exists.
     fn install<M>(
         &mut self,
@@ -218,6 +253,11 @@ impl Links {
         {
             return Err(lost("the node runs an older release now"));
         }
+        // Of two dials that cross, the other end keeps that of the lower id.
+        if link.dialled_by > self.me.node && self.expects_response(now, target) {
+            return Err(lost("this end has dialled too"));
+        }
+
         let (me, close_at_ns) = (self.me.node, now.monotonic_ns + self.timeout_ns);
         let have_crossed = |loser: &Link, winner: &Link| {
             loser.process == winner.process && loser.dialled_by == me && winner.dialled_by != me
@@ -264,6 +304,7 @@ impl Links {
         if !target.is_control || is_shared {
             events.push(Event::Up { peer, process });
         }
+        self.abandon_dials(now, target);
         self.set_timeouts(peer.node);
         Ok(())
     }
