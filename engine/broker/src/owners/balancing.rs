@@ -186,6 +186,15 @@ impl Balancing {
         disks.map(|(it, _)| it.node.0).collect()
     }
 
+    /// The disks of the nodes that are up, by their last reports.
+    pub fn live_disks(&self, core: &Core, now: Now) -> impl Iterator<Item = Disk> {
+        let live = self
+            .disks
+            .iter()
+            .filter(move |(it, _)| is_up(core, now, it.node));
+        live.map(|(_, disk)| *disk)
+    }
+
     /// Handles the report of a core of `node`.
     pub fn note_loads(&mut self, core: &Core, now: Now, node: NodeId, report: &LoadReport) {
         for (at, ((topic, index), load)) in report.loads.iter().enumerate() {

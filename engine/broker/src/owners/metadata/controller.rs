@@ -268,7 +268,8 @@ impl NodeMetadata {
 
         // A snapshot needs an applied log, which a busy node has only before its next decision.
         if cx.core.stop.is_active() && cx.core.may_append(self.log.id) {
-            self.snapshots.end_turn(cx, &self.log);
+            self.snapshots
+                .end_turn(cx, &self.log, self.balancing.as_deref());
         } else {
             self.snapshots.abort_draft();
         }

@@ -4,6 +4,9 @@
 //! A large snapshot is encoded in slices, and any append discards the draft. If that keeps happening,
 //! clients' changes wait for the next draft. A failover never waits.
 //!
+//! A large snapshot also waits until every disk has space for it. A disk's reserve cannot take it, and all
+//! later changes would wait behind it, including the deletions that free the disk.
+//!
 //! Only an empty node can load a snapshot from another node. One that was away for too long restarts to
 //! load it.
 
@@ -15,12 +18,16 @@ use highwater_meta::{Image, MetadataRecord};
 
 use super::backlog::slice_records;
 use super::log::MetadataLog;
+use crate::owners::balancing::Balancing;
+use crate::owners::balancing::loads::own_disk;
 use crate::parts::context::Context;
 
 /// The default number of records between two snapshots: a few megabytes.
 pub const METADATA_RECORDS_MAX: u64 = 10_000;
 /// The delay before the next attempt, if the log does not accept a snapshot.
 const RETRY_MS: u64 = 10_000;
+/// A snapshot of up to this size fits into the reserve of a full disk.
+const SMALL_BYTES_MAX: u64 = 1 << 20;
 /// The pause between two slices of a draft, and after a discarded one.
 const SLICE_MS: u64 = 1;
 const DISCARDED_MS: u64 = 1_000;
@@ -67,6 +74,18 @@ impl Draft {
     }
 }
 
+/// Whether a snapshot fits onto the disks of all nodes that are up, as far as their sizes are known.
+fn has_space(cx: &Context<'_>, balancing: Option<&Balancing>, bytes: u64) -> bool {
+    let reported = balancing
+        .into_iter()
+        .flat_map(|it| it.live_disks(cx.core, cx.now));
+    let mut disks = own_disk(cx.core).into_iter().chain(reported);
+
+    // Producers may be filling the disks meanwhile.
+    bytes <= SMALL_BYTES_MAX
+        || disks.all(|disk| !disk.rejects_writes && disk.free_bytes > 2 * bytes)
+}
+
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Snapshots {
@@ -110,15 +129,21 @@ impl Snapshots {
     /// This node may no longer append.
     pub fn abort_draft(&mut self) {
         self.draft = None;
+        self.discarded = 0;
     }
 
     /// On the active controller: appends a snapshot if one is due, or deletes what the last one replaces.
-    pub fn end_turn(&mut self, cx: &mut Context<'_>, log: &MetadataLog) {
+    pub fn end_turn(
+        &mut self,
+        cx: &mut Context<'_>,
+        log: &MetadataLog,
+        balancing: Option<&Balancing>,
+    ) {
         if let Some((begin, end)) = self.pending {
             return self.delete_before(cx, log, begin, end);
         }
         if self.draft.is_some() {
-            return self.continue_draft(cx, log);
+            return self.continue_draft(cx, log, balancing);
         }
 
         let (image, end) = (&cx.core.image, cx.core.store.log_end(log.id));
@@ -140,10 +165,15 @@ impl Snapshots {
             next: Some(SnapshotPart::Head),
             encoder: BatchEncoder::default(),
         }));
-        self.continue_draft(cx, log);
+        self.continue_draft(cx, log, balancing);
     }
 
-    fn continue_draft(&mut self, cx: &mut Context<'_>, log: &MetadataLog) {
+    fn continue_draft(
+        &mut self,
+        cx: &mut Context<'_>,
+        log: &MetadataLog,
+        balancing: Option<&Balancing>,
+    ) {
         let Some(mut draft) = self.draft.take_if(|_| cx.now.reached(self.not_before_ns)) else {
             return;
         };
@@ -164,7 +194,18 @@ impl Snapshots {
             return;
         }
 
-        match cx.core.append(cx.now, log.id, &draft.encoder.finish()) {
+        let batches = draft.encoder.finish();
+        if !has_space(cx, balancing, batches.len() as u64) {
+            tracing::info!(
+                bytes = batches.len(),
+                "the metadata log is not shortened until every disk has space for its snapshot"
+            );
+            self.discarded = 0;
+            self.not_before_ns = cx.now.plus_ms(RETRY_MS);
+            return;
+        }
+
+        match cx.core.append(cx.now, log.id, &batches) {
             Ok(appended) => {
                 tracing::info!(
                     replaced = (draft.at.0 as u64).saturating_sub(cx.core.image.snapshot_end()),

@@ -2,7 +2,7 @@
 
 use highwater_base::BatchHeader;
 
-use highwater_port::{ConnectionId, MemoryHost, Service};
+use highwater_port::{ConnectionId, MemoryHost, Service, VolumeSpace};
 use highwater_wire::ApiKey;
 use highwater_wire::delete_records::DeleteRecordsResponse;
 
@@ -256,6 +256,41 @@ fn a_stream_of_changes_waits_for_a_snapshot_that_it_has_discarded_repeatedly() {
     assert!(node.shard(0).metadata_log_start() > Some(Offset(GROUPS as i64)));
     node.restart_by_replay();
     assert_eq!(node.shard(1).core.image.topic_count(), 1 + CHANGES);
+}
+
+#[test]
+fn a_large_snapshot_waits_for_space_and_no_change_waits_for_it() {
+    let (mut node, client) = with_three_records();
+    node.shard(0).core.raised_format = u32::MAX;
+    let volume = node.shard(0).core.node.volume.clone();
+    let set_free = |usable_bytes| {
+        volume.write(VolumeSpace {
+            total_bytes: 1 << 30,
+            usable_bytes,
+        });
+    };
+    set_free(2 << 20);
+
+    // Their snapshot takes more than 2 MB.
+    for number in 0..GROUPS {
+        let config = vec![("consumer.session.timeout.ms".to_owned(), "50000".to_owned())];
+        let group = format!("{number:0200}");
+        queue(&mut node, MetadataRecord::GroupConfig { group, config });
+    }
+    (0..1000).for_each(|_| node.pass_ms(2));
+    assert_eq!(
+        node.shard(1).core.image.group_settings.groups().len(),
+        GROUPS
+    );
+    assert_eq!(node.shard(0).metadata_log_start(), Some(Offset::ZERO));
+
+    request_deletion(&mut node, client, 3);
+    assert_eq!(deletions(&mut node, client), [(0, 3)]);
+
+    set_free(100 << 20);
+    node.pass_ms(10_000);
+    (0..1000).for_each(|_| node.pass_ms(2));
+    assert!(node.shard(0).metadata_log_start() > Some(Offset(GROUPS as i64)));
 }
 
 #[test]
