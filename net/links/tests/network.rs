@@ -448,7 +448,7 @@ fn a_connection_that_was_overtaken_delivers_nothing() {
             for place in &places {
                 world.machines.step(*place, |core, _, _| {
                     for peer in core.up.keys() {
-                        let term = Epoch(step.try_into().expect("it is small"));
+                        let term = Epoch(step);
                         let link = core.links.to(*peer).expect("it is up");
                         link.frame().ballot(Ballot::StaleTerm { term });
                     }
