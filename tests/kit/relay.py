@@ -28,6 +28,9 @@ class Relay(socketserver.ThreadingTCPServer):
         self.fetching: list[socket.socket] = []
         # Gets the bytes of the responses to fetches, if it is set.
         self.fetched: list[bytes] | None = None
+        # After a request of this API, no other request passes.
+        self.last_api: int | None = None
+        self.is_closed = False
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def server_close(self) -> None:
@@ -52,8 +55,9 @@ class Relay(socketserver.ThreadingTCPServer):
 
         def read() -> None:
             with contextlib.suppress(OSError):
-                while frame := self._frame(client):
+                while (frame := self._frame(client)) and not self.is_closed:
                     api, length = struct.unpack_from(">h6xh", frame, 4)
+                    self.is_closed |= api == self.last_api
                     name = frame[14:14 + max(length, 0)].decode()
                     unanswered.append((api, name, self.round_trips[name] + 1))
                     if api == Api.FETCH and client not in self.fetching:

@@ -12,14 +12,16 @@ from unittest.mock import patch
 
 import pytest
 
-from kit import commands, groups, kafka
+from kit import commands, groups, kafka, machine
 from kit.checks import running
 from kit.cluster import Cluster
 from kit.messages import call, values
 from kit.mirrors import NAME, Mirror
 from kit.procedures import command
+from kit.protocol import Api
 from kit.queues import ACCEPT, Worker
 from kit.records import now_ms, record_batch
+from kit.relay import Relay
 from kit.secure import PASSWORD, SecureNode, Site
 from kit.waiting import until
 
@@ -55,6 +57,11 @@ def start(site: Any) -> int:
 
 def settings(site: Any, topic: str = TOPIC) -> str:
     return str(command(site, "config", "describe", topic))
+
+
+def queue_starts(site: Any) -> list[int]:
+    rows = json.loads(command(site, "group", "describe", "workers", "--json"))
+    return sorted(it["current_offset"] for it in rows)
 
 
 def wait_until_archived(site: Any) -> None:
@@ -159,6 +166,39 @@ def test_a_rebuild_keeps_the_archive_its_floor_and_its_groups(args: Namespace, p
             for group, offset in (("audit", 50), ("ahead", len(HISTORY))):
                 committed = groups.offset_fetch_when_loaded(link, group, TOPIC, [0])
                 assert committed == (0, {0: offset}), group
+            assert Worker(link, TOPIC).take(1) == [(7, 7, 1)]
+
+
+def test_a_rebuild_that_is_repeated_after_its_trim_skips_no_job(args: Namespace) -> None:
+    with (Relay() as relay, running(args, sets=[*SETS, *relay.listener()]) as east,
+          running(args, sets=SETS) as west):
+        command(east, "topic", "create", TOPIC)
+        write(east, *HISTORY)
+        mirror, back = Mirror(west, east).create(), Mirror(east, west)
+        mirror.compare(TOPIC)
+        mirror.run("failover", "--yes")
+        write(west, "west")
+        write(east, "diverged")
+
+        command(east, "group", "config", "workers", "share.auto.offset.reset=earliest")
+        worker = Worker(east.connect(), TOPIC)
+        assert worker.take(7) and not worker.acknowledge((0, 6, ACCEPT))
+        worker.heartbeat(member_epoch=-1)
+
+        relay.last_api = Api.DELETE_RECORDS
+        words = ("mirror", "create", NAME, "--source", west.address, "--yes")
+        environment = machine.environment(commands.environment_for(relay.address))
+        with subprocess.Popen([east.binary, *words], env=environment) as interrupted:
+            try:
+                until(lambda: relay.is_closed and read(east, SAVED) == ["diverged"],
+                      "the saved topic is trimmed")
+            finally:
+                interrupted.kill()
+        until(lambda: queue_starts(east) == [7, len(HISTORY)],
+              lambda: f"the trim has moved the saved queue: {queue_starts(east)}")
+
+        back.create("--yes").run(*PROMOTE)
+        with east.connect() as link:
             assert Worker(link, TOPIC).take(1) == [(7, 7, 1)]
 
 

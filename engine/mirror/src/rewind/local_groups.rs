@@ -98,18 +98,31 @@ impl<R: Runtime> Sites<R> {
         Ok(())
     }
 
-    /// Gives each group the offsets in `to` that it has in `from`, at most the `ends`.
+    /// Gives each group the offsets in `to` that it has in `from`, at most the `ends`. `trimmed` has the
+    /// partitions of `from` whose records an earlier attempt has deleted.
     pub(super) async fn carry_offsets(
         &self,
         [from, to]: [&Link; 2],
         ends: &[i64],
+        trimmed: &BTreeSet<i32>,
     ) -> Result<(), MirrorError> {
-        for (group, standing) in self.local_groups(&|it| it == from.topic).await? {
+        let is_either = |topic: &str| topic == from.topic || topic == to.topic;
+        for (group, Standing { offsets, .. }) in self.local_groups(&is_either).await? {
             let mut carried = Offsets::new();
-            for (at, mut committed) in standing.offsets {
+            for (at, committed) in offsets.iter().filter(|(at, _)| *at.topic == *from.topic) {
+                let target = TopicPartition::new(&to.topic, at.partition);
+
+                // The deletion has moved a queue past its unfinished jobs. The earlier attempt has carried
+                // the right offset before that.
+                let is_carried = trimmed.contains(&at.partition) && offsets.contains_key(&target);
+                if is_carried && !mutant("X28") {
+                    continue;
+                }
+
                 if let Some(end) = ends.get(at.partition as usize) {
+                    let mut committed = committed.clone();
                     committed.offset = committed.offset.min(*end);
-                    carried.insert(TopicPartition::new(&to.topic, at.partition), committed);
+                    carried.insert(target, committed);
                 }
             }
             if carried.is_empty() || mutant("X23") {

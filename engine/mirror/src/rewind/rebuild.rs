@@ -5,6 +5,7 @@
 //! 3. The common records and the group offsets are copied back.
 //! 4. The saved topic drops the common records.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use highwater_base::ErrorCode;
@@ -103,7 +104,8 @@ impl<R: Runtime> Sites<R> {
             )));
         }
 
-        self.carry_offsets([ours, &saved], ends).await?;
+        self.carry_offsets([ours, &saved], ends, &BTreeSet::new())
+            .await?;
         Ok((saved, starts))
     }
 
@@ -179,13 +181,25 @@ impl<R: Runtime> Sites<R> {
         // A group that has read diverged records goes on with those that replace them.
         let ends =
             for_partitions(partitions, async |index| self.fenced_end(ours, index).await).await?;
-        self.carry_offsets([&saved.link, ours], &ends).await?;
+        let trimmed = self.trimmed(&saved.link, &common).await?;
+        self.carry_offsets([&saved.link, ours], &ends, &trimmed)
+            .await?;
 
         self.trim(&saved.link.topic, &common, floor_ms(&settings))
             .await?;
         self.change(Step::SetPhase(vec![saved.link.topic], Phase::Released))
             .await?;
         Ok(common)
+    }
+
+    /// The partitions of the saved topic that no longer have their common records.
+    async fn trimmed(&self, saved: &Link, common: &[i64]) -> Result<BTreeSet<i32>, MirrorError> {
+        let starts = self.starts(saved, common.len()).await?;
+        let partitions = (0..).zip(starts.iter().zip(common));
+        Ok(partitions
+            .filter(|(_, (start, end))| **end > 0 && start >= end)
+            .map(|(partition, _)| partition)
+            .collect())
     }
 
     /// Deletes the common records from the saved topic. The rebuilt topic has them under the same floor.
