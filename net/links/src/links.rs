@@ -187,7 +187,13 @@ struct Greeting {
     dialled: Option<Target>,
     /// The node that its certificate names.
     certified: Option<NodeId>,
-    until_ns: u64,
+    began_ns: u64,
+}
+
+impl Greeting {
+    fn deadline_ns(&self) -> u64 {
+        self.began_ns + GREETING_MS * 1_000_000
+    }
 }
 
 /// See the crate.
@@ -407,7 +413,7 @@ impl Links {
     #[must_use]
     pub fn deadline_ns(&self) -> Option<u64> {
         let dials = self.known.iter().filter_map(Known::dial_at_ns);
-        let greetings = self.greetings.iter().map(|greeting| greeting.until_ns);
+        let greetings = self.greetings.iter().map(Greeting::deadline_ns);
         let links = self.known.iter().filter_map(|known| known.link.as_ref());
         let links = links.map(Link::deadline_ns);
         let superseded = self.superseded.iter().map(|it| it.1);
@@ -432,7 +438,7 @@ impl Links {
         for (connection, _) in self.superseded.extract_if(.., |it| now.reached(it.1)) {
             out.close(connection, lost("another connection replaces it"));
         }
-        while let Some(late) = self.take_greeting(|it| now.reached(it.until_ns)) {
+        while let Some(late) = self.take_greeting(|it| now.reached(it.deadline_ns())) {
             let reason = format!("it has not identified itself within {GREETING_MS} ms");
             out.close(late.connection, CloseReason::new(reason));
             self.miss(now, &late);
@@ -473,7 +479,7 @@ impl Links {
             connection,
             dialled,
             certified: None,
-            until_ns: now.plus_ms(GREETING_MS),
+            began_ns: now.monotonic_ns,
         });
     }
 

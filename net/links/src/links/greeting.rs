@@ -1,15 +1,16 @@
 //! The first frames of a connection: each end checks the other, and the connection becomes a link.
 //!
 //! The end that accepts a connection sends on it at once, and lost packets can hold that up for seconds.
-//! Meanwhile it may give the connection up and continue on another one. So a core never has both a link and
-//! an unanswered dial to the same target: the dial could bring older frames than those of the link.
+//! Meanwhile it may give the connection up and continue on another one. So a link ends the unanswered dials
+//! to its target: a dial could bring older frames than those of the link. The exception is a founding,
+//! which needs the response to its dial, and during which no partition exists.
 
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, NodeId, Now};
 use highwater_peer::{Entry, Frame, Hello, Lane, PROTOCOL};
 use highwater_port::{CloseReason, ConnectionId, Outbox, SendPiece};
 
-use super::{Event, GREETING_MS, Greeting, Links, Peer, Process, Target, lost, refusal};
+use super::{Event, Greeting, Links, Peer, Process, Target, lost, refusal};
 use crate::admission::Rejection;
 use crate::link::Link;
 use crate::redial::Redial;
@@ -216,10 +217,9 @@ impl Links {
 
     /// Whether this core has greeted a target so recently that the response is probably on its way.
     fn expects_response(&self, now: Now, target: Target) -> bool {
-        self.greetings.iter().any(|greeting| {
-            let greeted_ns = greeting.until_ns - GREETING_MS * 1_000_000;
-            greeting.dialled == Some(target) && !now.reached(greeted_ns + self.timeout_ns)
-        })
+        self.greetings
+            .iter()
+            .any(|it| it.dialled == Some(target) && !now.reached(it.began_ns + self.timeout_ns))
     }
 
     /// Ignores the responses to earlier dials of a target that now has a link.
@@ -273,6 +273,7 @@ impl Links {
                     "there is another connection between these cores",
                 ));
             }
+            // Only a founding keeps a dial beside a link. The other end may still be using it.
             self.superseded.push((link.connection, close_at_ns));
             return Ok(());
         }
