@@ -76,6 +76,14 @@ impl Replica {
         if self.contradiction(from, &lead).is_some() {
             return;
         }
+
+        // A leader only appends, so it has sent this Lead before the last records here. It may have
+        // committed them with this replica's acknowledgement. It repeats its Lead if it needs a response.
+        let is_outdated = log.last_epoch() == lead.epoch && lead.end < log.end;
+        if is_outdated && !mutant("P54") {
+            return;
+        }
+
         self.promised = lead.epoch;
         self.rest(out);
         if self.is_truncating {
@@ -150,14 +158,6 @@ impl Replica {
         );
         assert!(!self.is_truncating, "one truncation runs at a time");
         self.is_behind = true;
-
-        // A leader only appends, so it has sent this Lead before the last records here. It may have
-        // committed them with this replica's acknowledgement. It repeats its Lead if it needs a response.
-        let is_outdated = log.last_epoch() == lead.epoch && lead.end < log.end;
-        if is_outdated && !mutant("P54") {
-            return;
-        }
-
         let point = sync_point(log, &lead.epochs, lead.end);
         let common = point.epoch.unwrap_or(Epoch(0));
         // The leader's log may have lost its beginning to retention since: what is there was committed.
@@ -479,8 +479,9 @@ mod tests {
     #[test]
     fn only_a_later_epoch_truncates_records() {
         for kept in [5, 10, 19].map(Offset) {
-            let (_, out) = led_by_shorter_log(Epoch(4), kept);
+            let (replica, out) = led_by_shorter_log(Epoch(4), kept);
             assert_eq!(out, [], "an outdated Lead with {kept} records");
+            assert!(replica.is_led() && !replica.is_out_of_sync());
         }
 
         let (to, upto_epoch) = (Offset(10), Epoch(4));
