@@ -12,7 +12,7 @@ use highwater_base::disk::{DiskError, DiskOperation};
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::{AlignedBuffer, Offset};
 
-use crate::log::{LogEnd, LogId};
+use crate::log::{LogEnd, LogId, Quorum};
 use crate::segment::block_floor;
 use crate::store::{AppendError, Store, StoreEvent};
 use crate::tokens::TokenKind;
@@ -176,7 +176,14 @@ impl Store {
         for buffer in loading.into_buffers() {
             self.buffers.release(buffer);
         }
+
+        // Other replicas may have the appends, so their offsets cannot be given out again.
         let state = &mut self.logs[log];
+        if state.ends.quorum() == Quorum::OfSeveral {
+            let path = state.directory();
+            return self.fail(path, error);
+        }
+
         let durable = state.ends.durable();
         assert_eq!(from, durable.offset, "a log that rests is durable");
         state.take_back(from);

@@ -7,7 +7,8 @@ use std::ops::Range;
 use highwater_base::disk::{DiskCompletion, DiskError, DiskOperation};
 use highwater_base::{BatchHeader, Offset};
 use highwater_store::{
-    AppendError, LogConfig, LogId, Lookup, ReadError, ReadPiece, StoreConfig, StoreEvent,
+    AppendError, LogConfig, LogId, Lookup, PartitionSpec, Quorum, ReadError, ReadPiece,
+    StoreConfig, StoreEvent,
 };
 
 use crate::support::disk::Keep;
@@ -432,6 +433,32 @@ fn an_append_behind_an_unreadable_block_is_refused_and_not_fatal() {
     assert_eq!(stopped.world.store.log_end(log), end);
     let refused = stopped.world.append(log, &Batch::of(1, 100));
     assert_eq!(refused, Err(AppendError::Offline));
+}
+
+#[test]
+fn a_replica_that_cannot_read_its_last_block_stops_with_the_error() {
+    let mut world = stopped(true).world;
+    let image = world.restart(test_config(), Keep::All);
+    let replicated = PartitionSpec {
+        quorum: Quorum::OfSeveral,
+        ..spec(0, config())
+    };
+    let (log, _) = world.recover(&image, replicated).expect("recovers");
+    world.append(log, &Batch::of(1, 100)).expect("room");
+    world.end_turn();
+
+    let is_read = |operation: &DiskOperation| matches!(operation, DiskOperation::Read { .. });
+    let read = world.pending.iter().find(|it| is_read(&it.operation));
+    let completion = DiskCompletion {
+        token: read.expect("the last block is read").token,
+        result: Err(DiskError::Io(5)),
+    };
+    world
+        .store
+        .complete(world.now, completion, &mut Vec::new(), &mut world.events);
+
+    let is_fatal = |event: &StoreEvent| matches!(event, StoreEvent::Fatal { .. });
+    assert!(world.events.iter().any(is_fatal), "{:?}", world.events);
 }
 
 #[test]
