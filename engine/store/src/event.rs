@@ -84,6 +84,8 @@ pub enum StoreEvent {
     Quarantined(Box<(TruncatedBytes, Result<String, String>)>),
     /// What no log needs any more could not be moved or removed.
     StaysBehind { path: String, error: DiskError },
+    /// The journal's file could not be created. It is reported once, and the store keeps trying.
+    NoJournal { path: String, error: DiskError },
     /// What the host wanted written with [`crate::Store::write_file`] is durable, or could not be written.
     FileWritten {
         ticket: u32,
@@ -133,6 +135,7 @@ impl StoreEvent {
             | StoreEvent::FormatRaised(_)
             | StoreEvent::Quarantined(_)
             | StoreEvent::StaysBehind { .. }
+            | StoreEvent::NoJournal { .. }
             | StoreEvent::FileWritten { .. }
             | StoreEvent::ShutdownComplete
             | StoreEvent::Fatal { .. } => None,

@@ -11,6 +11,7 @@ use highwater_base::{CoreId, Now};
 
 use super::DIRECTORY;
 use super::image::{JournalError, at, list};
+use crate::StoreEvent;
 use crate::files::core_of;
 use crate::segment::blank_block;
 use crate::store::Store;
@@ -50,6 +51,8 @@ pub(super) struct Ring {
     zeroed: u64,
     /// Zeroing has failed, so a write may change file metadata.
     pub lacks_zeros: bool,
+    /// The host knows that the file could not be created.
+    has_reported_absence: bool,
     /// The blocks that are needed, or under way.
     pub used: Range<u64>,
     /// A durable write of the journal or the ledger says that the blocks in front of this one are released.
@@ -63,6 +66,7 @@ impl Ring {
             blocks: bytes / BLOCK_BYTES,
             zeroed: 0,
             lacks_zeros: false,
+            has_reported_absence: false,
             used: 0..0,
             durably_released: 0,
         }
@@ -208,10 +212,15 @@ impl Store {
                 self.begin_journal(file);
                 self.prepare_journal(now);
             }
-            (State::Creating(file), Err(_)) => {
+            (State::Creating(file), Err(error)) => {
                 self.files.detach(file, &mut self.outbox);
                 let again_at_ns = now.plus_ms(RETRY_MS);
                 ring.state = State::Absent { again_at_ns };
+
+                if !std::mem::replace(&mut ring.has_reported_absence, true) {
+                    let path = path_of(self.config.core);
+                    self.outbox.event(StoreEvent::NoJournal { path, error });
+                }
             }
             // Without zeros the first round is slower, and as safe: each write is durable itself.
             (State::Zeroing(file), _) => {

@@ -1,11 +1,11 @@
 //! The journal: what it takes, what a crash leaves of that, and what a replay must not bring back.
 
-use highwater_base::disk::{BootDisk, DiskError, DiskOperation, DiskRequest};
+use highwater_base::disk::{BootDisk, DiskCompletion, DiskError, DiskOperation, DiskRequest};
 use highwater_base::{BatchHeader, DiskId, Epoch, NodeId, Offset};
 use highwater_store::inspect::FindingKind;
 use highwater_store::{
     Barrier, Hole, LogConfig, LogId, Lookup, PartitionSpec, Quorum, ReadError, RecoveryReport,
-    StoreConfig, Superblock,
+    StoreConfig, StoreEvent, Superblock,
 };
 
 use crate::support::disk::Keep;
@@ -179,6 +179,46 @@ fn larger_batches_are_journalled_only_while_the_device_has_bandwidth_to_spare() 
         }
         assert_eq!(is_journalled, expected, "{case:?}");
     }
+}
+
+#[test]
+fn a_journal_that_cannot_be_created_is_reported_once_and_tried_again() {
+    let mut world = World::new(StoreConfig::default());
+    let logs = [world.create(spec_of(0, Quorum::OfOne))];
+    let creates_journal = |world: &World| match world.pending[0].operation {
+        DiskOperation::Create { file, .. } => world
+            .store
+            .file_name(file)
+            .is_some_and(|it| it.path == JOURNAL),
+        _ => false,
+    };
+
+    let mut failures = 0;
+    for _ in 0..3 {
+        append_to_all(&mut world, &logs);
+        while !world.pending.is_empty() {
+            if !creates_journal(&world) {
+                world.execute(0);
+                continue;
+            }
+            let completion = DiskCompletion {
+                token: world.pending.remove(0).token,
+                result: Err(DiskError::Full),
+            };
+            world
+                .store
+                .complete(world.now, completion, &mut world.pending, &mut world.events);
+            failures += 1;
+        }
+        world.pass_ms(11_000);
+    }
+    assert!(failures > 1, "{failures} attempts");
+    assert_eq!(world.store.durable_end(logs[0]), Offset(3));
+    let is_report = |it: &&StoreEvent| matches!(it, StoreEvent::NoJournal { .. });
+    assert_eq!(world.events.iter().filter(is_report).count(), 1);
+
+    rounds(&mut world, &logs, 3);
+    assert!(world.store.journal_figures().journalled_bytes > 0);
 }
 
 #[test]

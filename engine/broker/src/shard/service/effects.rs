@@ -199,6 +199,7 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
         StoreEvent::StaysBehind { path, error } => {
             tracing::error!(%path, %error, "cannot move, write or remove a file; retrying");
         }
+        StoreEvent::NoJournal { path, error } => warn_of_no_journal(&path, error),
         StoreEvent::Fatal { .. }
         | StoreEvent::Repaired { .. }
         | StoreEvent::EpochBegun { .. }
@@ -207,6 +208,15 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
         | StoreEvent::Digested { .. }
         | StoreEvent::Quiet { .. } => {}
     }
+}
+
+fn warn_of_no_journal(path: &str, error: DiskError) {
+    tracing::warn!(
+        %path,
+        %error,
+        "cannot create the journal, so small records are acknowledged later; the core keeps trying, and \
+         needs journal_bytes of space there"
+    );
 }
 
 fn discarded(cx: &mut Context<'_>, log: LogId, from: Offset, error: DiskError) {
