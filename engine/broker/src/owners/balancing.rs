@@ -186,13 +186,21 @@ impl Balancing {
         disks.map(|(it, _)| it.node.0).collect()
     }
 
-    /// The disks of the nodes that are up, by their last reports.
-    pub fn live_disks(&self, core: &Core, now: Now) -> impl Iterator<Item = Disk> {
-        let live = self
-            .disks
-            .iter()
-            .filter(move |(it, _)| is_up(core, now, it.node));
-        live.map(|(_, disk)| *disk)
+    /// The nodes that are up, each with its disk if it has reported that.
+    pub fn live_disks(
+        &self,
+        core: &Core,
+        now: Now,
+    ) -> impl Iterator<Item = (NodeId, Option<Disk>)> {
+        let nodes = core.image.cluster.nodes().map(|it| it.incarnation);
+        nodes
+            .filter(move |it| is_up(core, now, it.node))
+            .map(|it| (it.node, self.disks.get(&it).copied()))
+    }
+
+    /// Whether the controller or a node is so new that the report of a disk may still be on its way.
+    pub fn expects_disks(&self, core: &Core, now: Now) -> bool {
+        !self.is_current(core, now) || !now.reached(after(core, self.changed_at, 1))
     }
 
     /// Handles the report of a core of `node`.

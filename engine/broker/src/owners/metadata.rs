@@ -20,6 +20,7 @@ mod producer_ids;
 mod proposal;
 pub mod screening;
 mod shared_settings;
+mod snapshot_space;
 pub mod snapshots;
 #[cfg(test)]
 mod tests;

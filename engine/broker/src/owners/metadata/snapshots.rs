@@ -4,8 +4,7 @@
 //! A large snapshot is encoded in slices, and any append discards the draft. If that keeps happening,
 //! clients' changes wait for the next draft. A failover never waits.
 //!
-//! A large snapshot also waits until every disk has space for it. A disk's reserve cannot take it, and all
-//! later changes would wait behind it, including the deletions that free the disk.
+//! A large snapshot also waits for space on the disks: see `snapshot_space`.
 //!
 //! Only an empty node can load a snapshot from another node. One that was away for too long restarts to
 //! load it.
@@ -18,16 +17,16 @@ use highwater_meta::{Image, MetadataRecord};
 
 use super::backlog::slice_records;
 use super::log::MetadataLog;
+use super::snapshot_space::awaited_nodes;
 use crate::owners::balancing::Balancing;
-use crate::owners::balancing::loads::own_disk;
 use crate::parts::context::Context;
 
 /// The default number of records between two snapshots: a few megabytes.
 pub const METADATA_RECORDS_MAX: u64 = 10_000;
 /// The delay before the next attempt, if the log does not accept a snapshot.
 const RETRY_MS: u64 = 10_000;
-/// A snapshot of up to this size fits into the reserve of a full disk.
-const SMALL_BYTES_MAX: u64 = 1 << 20;
+/// A snapshot is overdue when it would replace this many times the usual number of records.
+const OVERDUE_FACTOR: u64 = 4;
 /// The pause between two slices of a draft, and after a discarded one.
 const SLICE_MS: u64 = 1;
 const DISCARDED_MS: u64 = 1_000;
@@ -74,16 +73,11 @@ impl Draft {
     }
 }
 
-/// Whether a snapshot fits onto the disks of all nodes that are up, as far as their sizes are known.
-fn has_space(cx: &Context<'_>, balancing: Option<&Balancing>, bytes: u64) -> bool {
-    let reported = balancing
-        .into_iter()
-        .flat_map(|it| it.live_disks(cx.core, cx.now));
-    let mut disks = own_disk(cx.core).into_iter().chain(reported);
-
-    // Producers may be filling the disks meanwhile.
-    bytes <= SMALL_BYTES_MAX
-        || disks.all(|disk| !disk.rejects_writes && disk.free_bytes > 2 * bytes)
+/// A draft for which a disk lacked space.
+#[derive(Clone, Copy, Debug)]
+struct Postponed {
+    at: Offset,
+    bytes: u64,
 }
 
 /// See the module.
@@ -95,6 +89,7 @@ pub(super) struct Snapshots {
     draft: Option<Box<Draft>>,
     /// The drafts that were discarded since the last snapshot.
     discarded: u32,
+    postponed: Option<Postponed>,
     not_before_ns: u64,
 }
 
@@ -105,6 +100,7 @@ impl Snapshots {
             pending: None,
             draft: None,
             discarded: 0,
+            postponed: None,
             not_before_ns: 0,
         }
     }
@@ -130,6 +126,7 @@ impl Snapshots {
     pub fn abort_draft(&mut self) {
         self.draft = None;
         self.discarded = 0;
+        self.postponed = None;
     }
 
     /// On the active controller: appends a snapshot if one is due, or deletes what the last one replaces.
@@ -159,6 +156,11 @@ impl Snapshots {
         if replaced < least as u64 || !cx.now.reached(self.not_before_ns) {
             return;
         }
+        if self.still_lacks_space(cx, balancing, end) {
+            self.not_before_ns = cx.now.plus_ms(RETRY_MS);
+            return;
+        }
+
         self.draft = Some(Box::new(Draft {
             at: end,
             left: Default::default(),
@@ -166,6 +168,27 @@ impl Snapshots {
             encoder: BatchEncoder::default(),
         }));
         self.continue_draft(cx, log, balancing);
+    }
+
+    fn is_overdue(&self, cx: &Context<'_>, end: Offset) -> bool {
+        let replaced = (end.0 as u64).saturating_sub(cx.core.image.snapshot_end());
+        replaced > OVERDUE_FACTOR * self.records_max
+    }
+
+    /// Whether a new draft would be postponed like the last one. Clients might wait for it in vain.
+    fn still_lacks_space(
+        &self,
+        cx: &Context<'_>,
+        balancing: Option<&Balancing>,
+        end: Offset,
+    ) -> bool {
+        // After many changes the image may be much smaller.
+        let recent = self
+            .postponed
+            .filter(|it| end < it.at.plus(self.records_max as i64));
+        recent.is_some_and(|it| {
+            !awaited_nodes(cx, balancing, it.bytes, self.is_overdue(cx, end)).is_empty()
+        })
     }
 
     fn continue_draft(
@@ -195,10 +218,14 @@ impl Snapshots {
         }
 
         let batches = draft.encoder.finish();
-        if !has_space(cx, balancing, batches.len() as u64) {
-            tracing::info!(
-                bytes = batches.len(),
-                "the metadata log is not shortened until every disk has space for its snapshot"
+        let (at, bytes) = (draft.at, batches.len() as u64);
+        let awaited = awaited_nodes(cx, balancing, bytes, self.is_overdue(cx, at));
+        self.postponed = (!awaited.is_empty()).then_some(Postponed { at, bytes });
+        if self.postponed.is_some() {
+            tracing::warn!(
+                nodes = ?Vec::from_iter(awaited.iter().map(|it| it.0)),
+                bytes,
+                "postponing the snapshot of the metadata until these nodes report twice its size as free"
             );
             self.discarded = 0;
             self.not_before_ns = cx.now.plus_ms(RETRY_MS);
