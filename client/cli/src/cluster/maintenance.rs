@@ -90,7 +90,7 @@ async fn objections(
         match quorum.partition {
             _ if left >= quorum.needed => {}
             None => found.push(format!(
-                "Only {left} of {} metadata voters would be up and out of maintenance.",
+                "Only {left} of {} metadata voters would be in sync and out of maintenance.",
                 quorum.members.len().max(1)
             )),
             Some(name) if quorum.needed < quorum.members.len() => lagging.push(name),

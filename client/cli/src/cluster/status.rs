@@ -32,7 +32,7 @@ async fn elections_in_doubt(client: &Client, cluster: &ClusterDescription) -> Ve
     if cluster.controller_id.is_none() {
         return Vec::new();
     }
-    let call = client.call(Target::Any, &ListElectionsInDoubt);
+    let call = client.call(Target::Controller, &ListElectionsInDoubt);
     // Other brokers may not know the question.
     let response = tokio::time::timeout(CONTROLLER_TIMEOUT, call).await;
     response.ok().and_then(Result::ok).unwrap_or_default()

@@ -1,8 +1,9 @@
 //! Which failures the controller and the partitions would survive now, for `cluster status` and `can-stop`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use highwater_client::calls::{DescribeTopicKey, DescribeVoters, Target};
+use highwater_client::calls::{DescribeTopicKey, DescribeVoterProgress, DescribeVoters, Target};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::{Value, json};
 
@@ -11,6 +12,9 @@ use crate::output::counted;
 use crate::partition::layout::Layout;
 
 const TOPICS_PER_REQUEST: usize = 500;
+/// A voter is in sync if it stores the committed metadata within this time.
+const CATCH_UP_MS: u64 = 1_000;
+const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 
 /// The nodes that keep the metadata or one partition available.
 #[derive(Debug)]
@@ -34,13 +38,38 @@ impl Quorum {
     }
 }
 
+/// Those of the voters that keep up with the metadata log. A node with a full disk may be up and store
+/// nothing.
+async fn keeping_up(client: &Client, voters: Vec<i32>) -> Result<Vec<i32>, CommandError> {
+    let deadline = client.now().plus_ms(CATCH_UP_MS);
+    let mut goal = None;
+    loop {
+        let progress = client
+            .call(Target::Controller, &DescribeVoterProgress)
+            .await?;
+        let goal = *goal.get_or_insert(progress.committed);
+        let has_all = |voter: &i32| {
+            let mut ends = progress.ends.iter();
+            ends.any(|(node, end)| node == voter && *end >= goal)
+        };
+
+        let current = Vec::from_iter(voters.iter().copied().filter(has_all));
+        if current.len() == voters.len() || client.now().reached(deadline) {
+            return Ok(current);
+        }
+        // The latest records may be committed without a voter that is about to store them.
+        tokio::time::sleep(CATCH_UP_POLL).await;
+    }
+}
+
 /// The voters, and then the partitions that have a replica on a node for which `is_meant` holds.
 pub(super) async fn quorums(
     client: &Client,
     layout: &Layout,
     is_meant: impl Fn(i32) -> bool,
 ) -> Result<Vec<Quorum>, CommandError> {
-    let voters = client.call(Target::Any, &DescribeVoters).await?;
+    // Another node may be cut off from the controller, or have outdated metadata.
+    let voters = client.call(Target::Controller, &DescribeVoters).await?;
     let voters = Vec::from_iter(voters.into_iter().map(|(id, ..)| id));
     let up = |nodes: &[i32]| {
         nodes
@@ -51,7 +80,7 @@ pub(super) async fn quorums(
     };
     let mut quorums = vec![Quorum {
         partition: None,
-        present: up(&voters),
+        present: keeping_up(client, up(&voters)).await?,
         needed: voters.len() / 2 + 1,
         members: voters,
     }];
@@ -68,7 +97,7 @@ pub(super) async fn quorums(
             key: "min.insync.replicas".to_owned(),
             topics: topics.to_vec(),
         };
-        minimums.extend(client.call(Target::Any, &call).await?);
+        minimums.extend(client.call(Target::Controller, &call).await?);
     }
 
     for (topic, partition) in partitions {

@@ -105,6 +105,44 @@ impl Call for DescribeVoters {
     }
 }
 
+/// Requests how much of the metadata log each voter has.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DescribeVoterProgress;
+
+/// The metadata log as the controller sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VoterProgress {
+    /// The end of its committed records.
+    pub committed: i64,
+    /// Each voter's id and the end of its log, or -1 if that is unknown.
+    pub ends: Vec<(i32, i64)>,
+}
+
+impl Call for DescribeVoterProgress {
+    const API: ApiKey = ApiKey::DescribeQuorum;
+    type Answer = VoterProgress;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        DescribeVoters.encode(version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
+        let response = DescribeQuorumResponse::parse(version, body)?;
+        ClientError::check("the voters", response.error_code, response.error_message)?;
+
+        let mut progress = VoterProgress::default();
+        for log in response.topics.iter().flat_map(|it| it.partitions.iter()) {
+            ClientError::check("the voters", log.error_code, log.error_message)?;
+            progress.committed = log.high_watermark;
+            let voters = log.current_voters.iter();
+            progress.ends = voters
+                .map(|it| (it.replica_id, it.log_end_offset))
+                .collect();
+        }
+        Ok(progress)
+    }
+}
+
 /// Requests the elections of the last day that the current controller ended without all voters although
 /// they depended on a replica that had stopped uncleanly. Only Highwater reports them.
 #[derive(Clone, Copy, Debug, Default)]

@@ -46,8 +46,8 @@ pub use bucket::{
     InspectBucket, ListArchivedTopics, PurgeBucket,
 };
 pub use cluster::{
-    ClusterDescription, DescribeBalancer, DescribeCluster, DescribeVoters, DescribedBroker,
-    ElectionInDoubt, ListElectionsInDoubt, UnregisterBroker,
+    ClusterDescription, DescribeBalancer, DescribeCluster, DescribeVoterProgress, DescribeVoters,
+    DescribedBroker, ElectionInDoubt, ListElectionsInDoubt, UnregisterBroker, VoterProgress,
 };
 pub use compaction::{Compact, CompactionState, DescribeCompaction};
 pub use configs::{
