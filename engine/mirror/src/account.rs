@@ -65,7 +65,8 @@ fn of_nodes(all: &Description, mirror: &str) -> Vec<Entry> {
 
     let uncompared = |subject, what: &str| {
         let text = format!(
-            "no node has reported on the {what}; that needs a running mirror at cluster version 6"
+            "no node has reported on the {what} yet; nodes report while the mirror runs, from cluster \
+             version 6 on"
         );
         Entry::new(subject, Weight::Pending, text).unknown()
     };

@@ -64,7 +64,7 @@ pub(crate) fn connect(url: Option<&str>, sources: &[Source]) -> Result<Option<Ge
     else {
         return Ok(None);
     };
-    // A file that names a registry gives its login to no other.
+    // If a file names a registry, its credentials are not sent to any other registry.
     let applies = |it: &&Source| {
         own_url(it).is_none_or(|own| own.is_ok_and(|own| urls.iter().all(|url| own.contains(url))))
     };

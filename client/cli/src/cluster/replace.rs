@@ -61,17 +61,11 @@ pub(super) async fn run(arguments: ReplaceArguments) -> Result<(), CommandError>
             .await?
             .filter(|it| it.refills_left > 0)
         {
-            let next = if report.layout.state_of(node).is_none() {
-                start
-            } else {
-                ""
-            };
-            waiting
-                .on(
-                    client.now(),
-                    &format!("Partitions to refill: {}. {next}", report.refills_left),
-                )
-                .await;
+            let mut progress = format!("Partitions to refill: {}.", report.refills_left);
+            if report.layout.state_of(node).is_none() {
+                progress = format!("{progress} {start}");
+            }
+            waiting.on(client.now(), &progress).await;
         }
         text = format!("Every replica of node {node} is restored.\n");
     }
@@ -114,7 +108,7 @@ async fn remove(client: &Client, arguments: &ReplaceArguments) -> Result<(), Com
             )));
         }
         let text = format!(
-            "Lost replicas to remove, which needs the others up: {}.",
+            "Lost replicas to remove: {}. Their other replicas have to be up.",
             layout.places_on(node).len()
         );
         waiting.on(client.now(), &text).await;

@@ -57,7 +57,9 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), CommandError> {
     check_differences(&missing, &conflicting, arguments.accept_loss)?;
 
     if let Some(reason) = bucket.read_only_reason.as_ref().filter(|_| !arguments.new) {
-        warn(&format!("the claim overrides this finding: {reason}"));
+        // The remedy after the semicolon is this command.
+        let finding = reason.split(';').next().unwrap_or(reason);
+        warn(&format!("the claim overrides this finding: {finding}"));
     }
 
     let url = &bucket.url;

@@ -10,6 +10,7 @@ use highwater_base::{Offset, TopicId};
 use highwater_broker::boot::restored::read_note;
 use highwater_broker::boot::set_aside::entries;
 use highwater_broker::quarantine::{self, Reason};
+use highwater_cli_base::output::counted;
 use highwater_meta::METADATA_TOPIC;
 use highwater_meta::record::{MetadataRecord, decode_batch};
 use highwater_store::PartitionMarks;
@@ -247,16 +248,19 @@ fn report_quarantine(disk: &dyn BootDisk, listener: &mut Listener<'_>) {
     };
     for entry in found {
         let note = read_note(disk, entry).ok();
-        let topic = note.as_ref().map_or("?", |note| &note.topic);
+        // Without a note, the path of the finding has the topic's id.
+        let topic = note
+            .as_ref()
+            .map_or("a topic".to_owned(), |note| format!("topic {}", note.topic));
         let what = match entry.reason {
-            Reason::Deleted => format!("topic {topic} was deleted"),
-            Reason::Moved => format!("partitions of topic {topic} are on other nodes"),
+            Reason::Deleted => format!("{topic} was deleted"),
+            Reason::Moved => format!("partitions of {topic} are on other nodes"),
             Reason::Unknown => "neither the topic nor its deletion was in the metadata".to_string(),
             Reason::Corrupt => {
-                format!("replicas of topic {topic} were corrupt, and are copied again")
+                format!("replicas of {topic} were corrupt, and are copied again")
             }
             Reason::Truncated => "copies of bytes that were truncated from a log".to_string(),
-            Reason::Restoring => format!("topic {topic} was restored"),
+            Reason::Restoring => format!("{topic} was restored"),
         };
         if let (Reason::Restoring, Some(note)) = (entry.reason, note) {
             listener.topics.names.insert(entry.topic_id, note.topic);
@@ -414,16 +418,14 @@ fn write_totals(totals: &Totals, format: Format, out: &mut dyn Write) -> io::Res
     }
     let verdict = match totals.damages {
         0 => "no damage".to_string(),
-        1 => "1 damage".to_string(),
-        damages => format!("{damages} damages"),
+        damages => format!("damage in {}", counted(damages, "place")),
     };
     writeln!(
         out,
-        "{verdict}, {} notes; {} partitions, {} segments, {} batches, {} records, {} bytes of \
-         batches",
-        totals.notes,
-        totals.partitions,
-        totals.segments,
+        "{verdict}, {}; {}, {}, {} batches, {} records, {} bytes of batches",
+        counted(totals.notes, "note"),
+        counted(totals.partitions, "partition"),
+        counted(totals.segments, "segment"),
         totals.batches,
         totals.records,
         totals.bytes
