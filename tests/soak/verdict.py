@@ -79,14 +79,13 @@ def summary(recording: Recording) -> str:
     text = f"`{command}` with {plan.version}: {result}."
     if outcome:
         text += f"\n{outcome.acknowledged:,} records acknowledged, {outcome.aborted:,} aborted."
-    for title, counts in (
-        ("Rounds", rounds_until(recording, math.inf)),
-        ("Events", Counter(it.action for it in recording.events)),
-    ):
-        text += f"\n{title}: {', '.join(f'{name} {count:,}' for name, count in counts.items())}."
+    counts = (
+        table(("workload", "rounds"), sorted(rounds_until(recording, math.inf).items())),
+        table(("event", "times"), sorted(Counter(it.action for it in recording.events).items())),
+    )
     head = ("resource", "node", "third quarter", "last quarter", "peak", "budget")
     rows = [
         (TITLES[resource], *("-" if math.isnan(it) else round(it) for it in numbers))
         for resource, *numbers in usages(recording)
     ]
-    return f"{text}\n\n{table(head, rows)}"
+    return "\n\n".join((text, *counts, table(head, rows)))
