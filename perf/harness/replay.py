@@ -149,17 +149,24 @@ def broker_table(results: dict[str, dict[str, Rounds]], figure: Callable[[Sample
         for names, rounds in rows.items()))
 
 
+def paired_rounds(
+    results: dict[str, dict[str, Rounds]], other: str,
+) -> Iterator[tuple[str, str, list[tuple[Sample, Sample]]]]:
+    """By volume and client, Highwater's sample of each round with that of the other server."""
+    for volume, clients in results.items():
+        for client, rounds in clients.items():
+            if other in rounds:
+                yield volume, client, list(zip(rounds["Highwater"], rounds[other], strict=True))
+
+
 def targets_table(results: dict[str, dict[str, Rounds]]) -> str:
     """Medians of the rounds' ratios."""
     rows = []
-    for volume, clients in results.items():
-        for client, rounds in clients.items():
-            if "Highwater" in rounds:
-                pairs = list(zip(rounds["Highwater"], rounds["Kafka, not synced"], strict=True))
-                rate = median([ours.mb_per_s / theirs.mb_per_s for ours, theirs in pairs])
-                cpu = median([theirs.cpu_s_per_gb / ours.cpu_s_per_gb for ours, theirs in pairs])
-                target = 1.1 if client.endswith(("lz4", "zstd")) else 2
-                rows.append([volume, client, judged(rate, rate >= 1.3), judged(cpu, cpu >= target)])
+    for volume, client, pairs in paired_rounds(results, "Kafka, not synced"):
+        rate = median([ours.mb_per_s / theirs.mb_per_s for ours, theirs in pairs])
+        cpu = median([theirs.cpu_s_per_gb / ours.cpu_s_per_gb for ours, theirs in pairs])
+        target = 1.1 if client.endswith(("lz4", "zstd")) else 2
+        rows.append([volume, client, judged(rate, rate >= 1.3), judged(cpu, cpu >= target)])
     return pages.table(["over Kafka, not synced", "client", "throughput; target ≥ 1.3",
                         "bytes per CPU second; ≥ 2, compressed ≥ 1.1"], rows)
 
@@ -167,12 +174,9 @@ def targets_table(results: dict[str, dict[str, Rounds]]) -> str:
 def baseline_table(results: dict[str, dict[str, Rounds]]) -> str:
     """Medians of the rounds' ratios to the other build."""
     rows = []
-    for volume, clients in results.items():
-        for client, rounds in clients.items():
-            if "baseline" in rounds:
-                pairs = zip(rounds["Highwater"], rounds["baseline"], strict=True)
-                rate = median([ours.mb_per_s / theirs.mb_per_s for ours, theirs in pairs])
-                rows.append([volume, client, judged(rate, rate >= OVER_BASELINE)])
+    for volume, client, pairs in paired_rounds(results, "baseline"):
+        rate = median([ours.mb_per_s / theirs.mb_per_s for ours, theirs in pairs])
+        rows.append([volume, client, judged(rate, rate >= OVER_BASELINE)])
     head = ["over the baseline", "client", f"throughput; target ≥ {OVER_BASELINE}"]
     return pages.table(head, rows)
 
