@@ -344,5 +344,11 @@ def test_a_node_without_the_bucket_leaves_the_lead_to_others(args: Namespace, pa
         cluster[3].sets = [it for it in cluster[3].sets if not it.startswith("tier_url")]
         cluster.start_again([3])
         cluster[3].line(lambda it: "unhealthy" in it and "no tier_url" in it, 30, "say why")
-        assert "waits for node 3" in command(cluster, "partition", "elect-leaders", code=1)
+
+        def is_passed_over() -> bool:
+            done = commands.run(args.binary, "partition", "elect-leaders", address=cluster.address)
+            return done.returncode == 1 and "waits for node 3" in done.stderr
+
+        # The controller learns of the node's state a moment after the node has logged it.
+        until(is_passed_over, "node 3 is not elected", 60)
         assert read(cluster) == ["old"]
