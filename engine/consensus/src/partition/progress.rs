@@ -133,9 +133,17 @@ impl Progress {
     fn timeout_at_ns(&self) -> Option<u64> {
         match self.stage {
             Stage::Asked { at_ns, timeout_ns } => Some(at_ns + timeout_ns),
-            Stage::Replicating { .. } if self.in_flight.is_empty() => None,
-            Stage::Replicating { .. } => Some(self.looked_at_ns + STUCK_AFTER_NS),
+            Stage::Replicating { next } => self
+                .owes_ack(next)
+                .then_some(self.looked_at_ns + STUCK_AFTER_NS),
         }
+    }
+
+    /// Whether the follower has something that it has not stored yet. Besides the batches in flight, that
+    /// may be the start of the epoch, or records that it had in memory when it was introduced.
+    fn owes_ack(&self, next: Offset) -> bool {
+        let awaits_disk = next >= self.introduced_at && self.matched < Some(self.introduced_at);
+        !self.in_flight.is_empty() || awaits_disk && !mutant("P56")
     }
 
     /// Whether it has to be asked; it counts as asked then.
@@ -208,9 +216,8 @@ impl Progress {
             // Less than before, when it has found damage.
             self.matched = Some(ack.durable);
         }
-        if std::mem::replace(&mut self.durable, ack.durable) < ack.durable
-            || ack.durable >= self.introduced_at
-        {
+        let has_grown = std::mem::replace(&mut self.durable, ack.durable) < ack.durable;
+        if has_grown || self.matched >= Some(self.introduced_at) {
             self.stuck_since_ns = None;
         }
         let stored = match mutant("P16") {
@@ -230,7 +237,6 @@ impl Progress {
         }
         if ack.resend || matches!(self.stage, Stage::Asked { .. }) {
             self.stage = Stage::Replicating { next: ack.end };
-            self.has_moved = false;
             // What it has in memory counts on.
             while let Some((upto, bytes)) = self.in_flight.back().copied()
                 && upto > ack.end
@@ -238,6 +244,8 @@ impl Progress {
                 self.in_flight.pop_back();
                 self.in_flight_bytes -= bytes;
             }
+            // However late this response is, its disk gets a whole period before the next probe.
+            self.has_moved = self.in_flight.is_empty();
         }
     }
 

@@ -88,6 +88,11 @@ impl Story {
                 self.assignment.change_voters(&proposal.quorum);
                 self.publish();
             }
+            ["wait", seconds] => {
+                // The last second passes below, as after every command.
+                let seconds: u32 = seconds.parse().expect("a number of seconds");
+                (1..seconds).for_each(|_| self.settle());
+            }
             [verb, nodes @ ..] if !nodes.is_empty() => {
                 ids(nodes)
                     .into_iter()
