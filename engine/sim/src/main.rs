@@ -21,22 +21,6 @@ use tracing_subscriber::fmt::format::Writer;
 
 /// In so many seeds of the profile `mixed` everything happens that can.
 const SEEDS_OF_ALL_KINDS: u64 = 1_000;
-const OF_OTHER_PROFILES: [&str; 14] = [
-    "failed racks",
-    "healed nodes",
-    "long maintenances",
-    "admissions",
-    "returned disks",
-    "automatic moves",
-    "abandoned producers",
-    "deleted groups",
-    "throttled moves",
-    "disks full of garbage",
-    "disks full of quarantined copies",
-    "restored topics",
-    "accepted losses",
-    "unclean elections",
-];
 const SCALE_PARTITIONS_PER_NODE: i32 = 1_000;
 /// Runs that have failed once, each with its cause.
 const KEPT_SEEDS: &str = include_str!("../kept-seeds.txt");
@@ -206,14 +190,7 @@ fn main() -> ExitCode {
     let (runs, seconds) = (plans.len(), started.elapsed().as_secs_f64());
     println!("{runs} runs in {seconds:.1} s: {counts}");
     let untried = match arguments.has_all_kinds() && failed.is_empty() {
-        // Only the profiles `compaction`, `endurance`, `formation`, `racks` and `transactions` have these.
-        true => Vec::from_iter(counts.missing().into_iter().filter(|it| {
-            !it.contains("generations")
-                && !it.contains("transaction")
-                && !it.contains("bucket")
-                && !it.contains("mirror")
-                && !OF_OTHER_PROFILES.contains(it)
-        })),
+        true => counts.missing_of_mixed(),
         false => Vec::new(),
     };
     if !untried.is_empty() {

@@ -58,6 +58,13 @@ fn guarantees_hold_in_every_profile() {
 }
 
 #[test]
+fn a_sweep_of_mixed_requires_only_its_own_kinds() {
+    let required = Counts::default().missing_of_mixed();
+    assert!(required.contains(&"power losses"));
+    assert!(!required.contains(&"migrations of applications"));
+}
+
+#[test]
 fn a_seed_repeats_itself() {
     for nodes in [1, 3, 5] {
         let first = run(&on(nodes, 3));
