@@ -17,7 +17,7 @@ from kit.checks import running
 from kit.cluster import Cluster
 from kit.messages import call, values
 from kit.mirrors import NAME, Mirror
-from kit.procedures import command
+from kit.procedures import command, place_topic
 from kit.protocol import Api
 from kit.queues import ACCEPT, Worker
 from kit.records import now_ms, record_batch
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.middle
 
 SETS = ("offsets_topic_partitions=1", "idle=sleep", "group_initial_rebalance_delay_ms=0",
         "log_retention_check_interval_ms=200", "journal_settle_ms=100")
-TOPIC, SAVED = "trades", "trades.diverged-*"
+TOPIC, SAVED, OFFSETS = "trades", "trades.diverged-*", "__consumer_offsets"
 ARCHIVE = ("remote.storage.enable=true", "local.retention.bytes=0", "retention.ms=-1",
            "unclean.leader.election.enable=true")
 WEEK, YEAR_MS = "--config=retention.ms=7d", 365 * 86_400_000
@@ -200,6 +200,70 @@ def test_a_rebuild_that_is_repeated_after_its_trim_skips_no_job(args: Namespace)
         back.create("--yes").run(*PROMOTE)
         with east.connect() as link:
             assert Worker(link, TOPIC).take(1) == [(7, 7, 1)]
+
+
+def offsets_metadata(node: Any, field: str) -> list[int]:
+    with node.connect() as link:
+        return sorted(values(call(link, "Metadata", 7, topics=[{"name": OFFSETS}]), field))
+
+
+def desk_offset(node: Any) -> int:
+    with node.connect() as link:
+        error, offsets = groups.offset_fetch_when_loaded(link, "desk", TOPIC, [0])
+    assert not error
+    return int(offsets[0])
+
+
+@contextlib.contextmanager
+def coordinator_away(cluster: Cluster) -> Iterator[None]:
+    """The group "desk" has offset 7, and no node lists it."""
+    with cluster[3].connect() as link:
+        until(lambda: not groups.find_coordinator_error(link, "desk"), "the offsets topic exists")
+        command(cluster, "partition", "move", OFFSETS, 0, "--to", 3)
+        until(lambda: not groups.commit(link, "desk", TOPIC, 0, 7), "the offset is committed")
+
+    cluster[3].kill()
+    until(lambda: all(offsets_metadata(cluster[it], "node_id") == [1, 2] for it in (1, 2)),
+          "node 3 is no longer listed")
+    yield
+
+    cluster.start_again([3])
+    until(lambda: all(offsets_metadata(it, "leader_id") == [3] for it in cluster.nodes.values()),
+          "node 3 leads again")
+    assert desk_offset(cluster[3]) == 7
+
+
+def test_a_rebuild_needs_every_coordinator(args: Namespace, path: Path) -> None:
+    with Cluster(args.binary, path, sets=SETS) as east, running(args, sets=SETS) as west:
+        place_topic(east, TOPIC, [1])
+        write(east, *HISTORY)
+        mirror, back = Mirror(west, east).create(), Mirror(east, west)
+        mirror.compare(TOPIC)
+        mirror.run("failover", "--yes")
+        write(east, "diverged")
+
+        with coordinator_away(east):
+            assert OFFSETS in back.run("create", "--source", west.address, "--yes", code=1)
+
+        back.create("--yes")
+        assert read(east, SAVED) == ["diverged"]
+        assert desk_offset(east[3]) == 7
+
+
+def test_a_promotion_needs_every_coordinator_of_the_source(args: Namespace, path: Path) -> None:
+    with Cluster(args.binary, path, sets=SETS) as east, running(args, sets=SETS) as west:
+        place_topic(east, TOPIC, [1])
+        write(east, *HISTORY)
+        mirror = Mirror(west, east).create()
+        mirror.compare(TOPIC)
+        mirror.run("pause")
+
+        with coordinator_away(east):
+            mirror.run("resume")
+            assert OFFSETS in mirror.run(*PROMOTE, "--dry-run", code=1)
+
+        mirror.run(*PROMOTE)
+        assert desk_offset(west) == 7
 
 
 def test_a_rebuilt_table_keeps_its_replicas_and_its_old_keys(args: Namespace, path: Path) -> None:

@@ -20,7 +20,7 @@ use highwater_meta::mirror::account::{Entry, Subject, Weight};
 
 use crate::MirrorError;
 use crate::bulk::groups::{self, Group, Offsets, Standing};
-use crate::bulk::{pipelined, take};
+use crate::bulk::{all_groups, pipelined, take};
 use crate::sites::Sites;
 use crate::topics::Selection;
 
@@ -125,16 +125,21 @@ fn has_members_here() -> Entry {
 }
 
 impl<R: Runtime> Sites<R> {
-    /// The selected groups of the source, and why there may be more.
+    /// The selected groups of the source, and why there may be more. With `is_final`, a coordinator that
+    /// is moving is such a reason.
     pub(crate) async fn source_groups(
         &self,
+        is_final: bool,
     ) -> Result<(Vec<Group>, Vec<MirrorError>), MirrorError> {
         let selection = Selection::of(&self.mirror)?;
         if self.mirror.groups.is_empty() {
             return Ok(Default::default());
         }
 
-        let (all, errors) = groups::list(&self.source).await;
+        let (all, errors) = match is_final {
+            true => all_groups::list(&self.source).await,
+            false => groups::list(&self.source).await,
+        };
         let selected = all.into_values().filter(|it| selection.has_group(&it.name));
         Ok((
             selected.collect(),
@@ -151,7 +156,7 @@ impl<R: Runtime> Sites<R> {
         is_coordinator_wanted: impl Fn(i32) -> bool,
         is_final: bool,
     ) -> Result<GroupSurvey, MirrorError> {
-        let (listed, errors) = self.source_groups().await?;
+        let (listed, errors) = self.source_groups(is_final).await?;
         let mut entries = Vec::from_iter(errors.iter().map(|it| it.entry(Subject::Groups)));
         let mut failed = |group: &str, error: MirrorError| {
             entries.push(error.entry(Subject::Groups).of_group(group));

@@ -25,6 +25,9 @@ const FETCH_BY_NAME: i16 = 9;
 
 pub(crate) type Offsets = BTreeMap<TopicPartition, CommittedOffset>;
 
+/// Groups by their names, and why there may be more.
+pub(crate) type Listing = (BTreeMap<String, Group>, Vec<ClientError>);
+
 /// Decides which topics' offsets are wanted.
 pub(crate) type TopicFilter<'a> = &'a dyn Fn(&str) -> bool;
 
@@ -79,16 +82,21 @@ fn check_group(code: i16) -> Result<(), ClientError> {
     }
 }
 
-/// The groups of all brokers, and the errors of the brokers that may have more.
-pub(crate) async fn list<R: Runtime>(
-    client: &Client<R>,
-) -> (BTreeMap<String, Group>, Vec<ClientError>) {
-    let (mut groups, mut errors) = (BTreeMap::new(), Vec::new());
-    if let Err(error) = client.refresh(Some(Vec::new())).await {
-        return (groups, vec![error]);
+/// The groups of all brokers. Unlike [`super::all_groups::list`], it silently misses a group whose
+/// coordinator is moving.
+pub(crate) async fn list<R: Runtime>(client: &Client<R>) -> Listing {
+    match client.refresh(Some(Vec::new())).await {
+        Ok(()) => list_at(client, known_brokers(client)).await,
+        Err(error) => (BTreeMap::new(), vec![error]),
     }
+}
 
-    let brokers = client.with_metadata(|it| Vec::from_iter(it.brokers().map(|broker| broker.id)));
+pub(super) fn known_brokers<R: Runtime>(client: &Client<R>) -> BTreeSet<i32> {
+    client.with_metadata(|it| it.brokers().map(|broker| broker.id).collect())
+}
+
+pub(super) async fn list_at<R: Runtime>(client: &Client<R>, brokers: BTreeSet<i32>) -> Listing {
+    let (mut groups, mut errors) = (BTreeMap::new(), Vec::new());
     let call = ListGroups::default();
     let lists = join_all(
         brokers

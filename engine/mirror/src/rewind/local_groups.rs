@@ -11,7 +11,7 @@ use highwater_meta::mirror::Link;
 use super::Rewind;
 use crate::MirrorError;
 use crate::bulk::groups::{self, Group, Offsets, Standing, TopicFilter};
-use crate::bulk::take;
+use crate::bulk::{all_groups, take};
 use crate::sites::Sites;
 use crate::topics::Selection;
 
@@ -32,7 +32,7 @@ impl<R: Runtime> Sites<R> {
         &self,
         is_wanted: TopicFilter<'_>,
     ) -> Result<Vec<(Group, Standing)>, MirrorError> {
-        let (all, errors) = groups::list(&self.local).await;
+        let (all, errors) = all_groups::list(&self.local).await;
         if let Some(error) = errors.into_iter().next() {
             return Err(error.into());
         }
@@ -50,7 +50,7 @@ impl<R: Runtime> Sites<R> {
     pub(super) async fn plan_groups(&self, rewinds: &mut [Rewind]) -> Result<(), MirrorError> {
         let topics = BTreeSet::from_iter(rewinds.iter().map(|it| it.topic().to_owned()));
         let is_rewound = |topic: &str| topics.contains(topic);
-        let (copied, _) = self.source_groups().await?;
+        let (copied, _) = self.source_groups(false).await?;
         let mut of_source = groups::offsets(&self.source, &copied, &is_rewound, false).await;
 
         for (group, ours) in self.local_groups(&is_rewound).await? {

@@ -124,7 +124,7 @@ impl<R: Runtime> Sites<R> {
             with_acls.add(acl);
         }
         // The copying of offsets reports the groups that the source cannot list.
-        let (mut candidates, _) = self.source_groups().await?;
+        let (mut candidates, _) = self.source_groups(false).await?;
         candidates.retain(|listed| with_acls.has(&listed.name) && !groups.has(&listed.name));
 
         for (group, found) in offsets(&self.source, &candidates, &|it| topics.has(it), false).await
