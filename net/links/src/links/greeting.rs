@@ -237,7 +237,8 @@ impl Links {
         }
     }
 
-    /// Makes a connection the link to a target, unless a better one exists.
+    /// Makes a connection the link to a target, unless a better one exists. Of two dials that have crossed,
+    /// the worse one stays open for a while, because the other end may still be using it.
     fn install<M>(
         &mut self,
         now: Now,
@@ -273,7 +274,6 @@ impl Links {
                     "there is another connection between these cores",
                 ));
             }
-            // Only a founding keeps a dial beside a link. The other end may still be using it.
             self.superseded.push((link.connection, close_at_ns));
             return Ok(());
         }
