@@ -73,11 +73,21 @@ class Rig:
         return counters.count([Meter(broker, self.volume)], load)[0]
 
 
+def batch_of_exactly(size: int) -> bytes:
+    overhead = len(record_batch([bytes(size)])) - size
+    batch = record_batch([bytes(size - overhead)])
+    assert len(batch) == size
+    return bytes(batch)
+
+
 def producer(
     connection: Connection, kibibytes: int, partitions: int = 1, in_flight: int = 1,
+    is_aligned: bool = False,
 ) -> Callable[[int], Work]:
     """Returns a function that sends so many requests, to the partitions in turn."""
     batch = record_batch([bytes(1024)] * kibibytes)
+    if is_aligned:
+        batch = batch_of_exactly(kibibytes * 1024)
     bodies = [kafka.produce_body(TOPIC, it, batch) for it in range(partitions)]
 
     def produce(requests: int) -> Work:
@@ -104,20 +114,20 @@ def small_produce(rig: Rig, requests: int) -> Counts:
 
 @contextlib.contextmanager
 def large_producer(
-    rig: Rig, shards: int, tls: bool = False,
+    rig: Rig, shards: int, tls: bool = False, is_aligned: bool = False,
 ) -> Iterator[tuple[Highwater, Callable[[int], Work]]]:
     """Warmed up, and good for 800 requests."""
     # No segment gets half full, which would create the next one.
     sets = (*DIRECT, f"first_segment_bytes={112 * MIB}")
     with rig.connected(shards, 4, tls, sets) as (broker, connection):
-        produce = producer(connection, 124, partitions=4, in_flight=5)
+        produce = producer(connection, 124, partitions=4, in_flight=5, is_aligned=is_aligned)
         produce(200 * shards)
         yield broker, produce
 
 
-def large_produce(rig: Rig, shards: int, tls: bool = False) -> Counts:
+def large_produce(rig: Rig, shards: int, tls: bool = False, is_aligned: bool = False) -> Counts:
     """It ends before the tail caches are full, so that first touches of their pages count."""
-    with large_producer(rig, shards, tls) as (broker, produce):
+    with large_producer(rig, shards, tls, is_aligned) as (broker, produce):
         return rig.count(broker, lambda: produce(800))
 
 

@@ -148,5 +148,11 @@ def test_system_calls(rig: Rig) -> None:
 
 def test_device_writes(rig: Rig) -> None:
     require_volume(rig)
-    counts = counted(cost_paths.large_produce, rig, 1)
-    at_most("124 KiB on ext4", counts, device_bytes=1.3, device_writes=5.5, commits=1.1)
+    counts = cost_paths.large_produce(rig, 1, is_aligned=True)
+    at_most("31 whole blocks on ext4", counts, device_bytes=1.3, device_writes=4, commits=1.1)
+
+    # A partly filled last block is written from a copy, in a second durable write. ext4 commits
+    # both together only if they end at about the same time. A commit takes two device writes, and
+    # the ledger at most one per request.
+    counts = cost_paths.large_produce(rig, 1)
+    at_most("124 KiB on ext4", counts, device_bytes=1.3, device_writes=7, commits=2.1)
