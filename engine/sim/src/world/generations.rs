@@ -114,7 +114,7 @@ impl World {
             .machines
             .service(place)
             .map_or(Vec::new(), |it| it.replicated_logs());
-        // The world may not have heard of the topic yet. No other one has generations.
+        // The world may not have heard of the topic yet. The oracle has no other one's records.
         logs.retain(|it| topic.is_none_or(|topic| it.0.0 == topic));
         logs
     }
@@ -263,18 +263,15 @@ impl World {
         self.sightings.last_change_ns = self.now_ns();
         self.settle("replicas have the same generations", |world| {
             let mut ids = BTreeMap::new();
-            let are_equal = world.machines.services().all(|(place, shard)| {
-                world
-                    .replicas_on(place)
-                    .into_iter()
-                    .all(|(partition, log)| {
-                        let id = shard.store().generation_id(log);
-                        let first = *ids.entry(partition).or_insert(id);
-                        // Retention may have removed the generation of one replica, and not yet of another.
-                        let may_differ =
-                            world.shape.retention_ms.is_some() && (first.is_none() || id.is_none());
-                        (first == id || may_differ) && !shard.store().has_draft(log)
-                    })
+            let are_equal = world.machines.services().all(|(_, shard)| {
+                shard.replicated_logs().into_iter().all(|(partition, log)| {
+                    let id = shard.store().generation_id(log);
+                    let first = *ids.entry(partition).or_insert(id);
+                    // Retention may have removed the generation of one replica, and not yet of another.
+                    let may_differ =
+                        world.shape.retention_ms.is_some() && (first.is_none() || id.is_none());
+                    (first == id || may_differ) && !shard.store().has_draft(log)
+                })
             });
             are_equal && world.now_ns() > world.sightings.last_change_ns + 1_200 * MS
         });
