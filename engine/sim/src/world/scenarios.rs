@@ -276,11 +276,14 @@ fn a_member_that_is_restored_from_a_backup_is_not_let_in() {
 #[test]
 fn a_member_that_is_restored_from_a_backup_leads_nothing() {
     for seed in SEEDS {
-        let mut world = at_work(seed, u64::MAX, Datagrams::Arrive);
+        let mut world = with_clients(seed, &[Kind::Recyclers]);
         let node = world.a_leader();
         world.kill(node);
         let backup = world.machines.disk(node).clone();
         world.restore_health();
+
+        // More metadata follow the registration, so the copy applies it some turns before its rejection.
+        world.pass(500 * MS);
         world.kill(node);
         *world.machines.disk(node) = backup;
         world.machines.may_be_rejected.push(node);
@@ -341,9 +344,10 @@ fn a_follower_is_in_sync_once_its_hole_is_deleted() {
             bytes.iter_mut().skip(4_200).for_each(|it| *it = 0);
         });
         world.start(seed as usize % 3);
-        world.settle("all are in sync", |it| {
-            it.are_all_ready() && it.are_in_sync()
-        });
+
+        // The leader's probes would also report the deletion, but only after about a second.
+        let is_in_sync = world.pass_until(900 * MS, |it| it.are_all_ready() && it.are_in_sync());
+        assert!(is_in_sync, "seed {seed}:\n{world}");
     }
 }
 
