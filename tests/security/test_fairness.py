@@ -12,7 +12,7 @@ from kit.connection import Connection
 from kit.greedy_user import metric, used_share
 from kit.messages import Message, call
 from kit.records import record_batch
-from kit.secure import Site
+from kit.secure import SecureNode, Site
 from kit.waiting import until
 from suite import needs
 
@@ -63,6 +63,18 @@ def test_others_are_served_beside_a_user_who_holds_everything(args: Namespace, p
             assert metric(site, node, "connections_closed_total", reason), reason
 
 
+def settled_resident_bytes(node: SecureNode) -> int:
+    """Waits for the arenas' helper, which makes pages resident after a core has taken them."""
+    readings = [0]
+
+    def has_settled() -> bool:
+        readings.append(node.resident_bytes())
+        return readings[-1] - readings[-2] < 1 << 20
+
+    until(has_settled, "the resident memory stops growing", interval_s=0.5)
+    return readings[-1]
+
+
 def test_announced_requests_do_not_make_a_core_zero_its_budget(args: Namespace, path: Path) -> None:
     site, requests = new_site(args, path), 200
     with serving(site, *site.listener("SASL_PLAINTEXT")) as node, contextlib.ExitStack() as stack:
@@ -74,7 +86,7 @@ def test_announced_requests_do_not_make_a_core_zero_its_budget(args: Namespace, 
             greedy_user.stall(connection)
         until(lambda: metric(site, node, "bound_used", "receive_buffer_bytes") > requests * 10**6,
               "every request has its buffer")
-        grown = node.resident_bytes() - before
+        grown = settled_resident_bytes(node) - before
         # On each of two cores 16 MiB, and what its arena keeps ahead.
         assert grown < 80 << 20, f"{requests} requests of 4 kB made {grown >> 20} MiB resident"
 
