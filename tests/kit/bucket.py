@@ -53,6 +53,8 @@ class Proxy(socketserver.ThreadingTCPServer):
     is_down, delay_s, bytes_per_s = False, 0.0, 0
     # The share of requests that get 503, and of responses that are lost.
     failing = 0.0
+    # The next upload whose request line matches this pattern ends before its body.
+    cut_upload: bytes | None = None
     free_at = 0.0
 
     def __init__(self, port: int) -> None:
@@ -77,6 +79,9 @@ class Proxy(socketserver.ThreadingTCPServer):
                 time.sleep(self.delay_s)
                 if random.random() < self.failing:
                     return client.sendall(SLOW_DOWN)
+            if self.cut_upload and re.match(self.cut_upload, data):
+                self.cut_upload = None
+                return store.sendall(b"".join(data.partition(b"\r\n\r\n")[:2]))
             store.sendall(data)
         return None
 

@@ -114,3 +114,13 @@ def test_records_are_locked_encrypted_and_in_their_class(args, path):
     assert headers["x-amz-object-lock-mode"] == ["COMPLIANCE"]
     assert headers["x-amz-server-side-encryption-aws-kms-key-id"] == ["arn:aws:kms:records"]
     assert headers["x-amz-storage-class"] == ["REDUCED_REDUNDANCY"]
+
+
+@pytest.mark.full
+@pytest.mark.needs(needs.ROOT_USER, *needs.SEAWEEDFS)
+def test_an_upload_without_its_body_leaves_no_empty_head(args, path):
+    with bucket.seaweedfs(path) as store:
+        store.proxy.cut_upload = rb"PUT \S*/heads/"
+        with running(args, sets=[*store.settings(), *SETTINGS]) as broker:
+            upload_large_object(broker)
+        assert store.proxy.cut_upload is None

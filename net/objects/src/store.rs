@@ -121,6 +121,12 @@ impl Store {
         }
 
         let mut options = PutOptions::from(PutMode::Create);
+        if self.is_cloud() {
+            // Without a type, SeaweedFS stores an empty object if the connection ends before the body.
+            options
+                .attributes
+                .insert(Attribute::ContentType, "application/octet-stream".into());
+        }
         if let Some(class) = &self.storage_class
             && object_bytes >= CLASSED_BYTES_MIN
         {

@@ -151,6 +151,7 @@ async fn every_write_has_the_checksum_and_the_key_and_only_large_objects_have_th
             "alias/records"
         );
         assert!(store.header("x-amz-checksum-sha256").is_some());
+        assert!(store.header("content-type").is_some());
     }
 }
 
