@@ -341,6 +341,11 @@ def test_a_node_without_the_bucket_leaves_the_lead_to_others(args: Namespace, pa
         wait_for(cluster, "local_start", 1)
 
         cluster[3].stop()
+        cluster.start_again([3])
+        cluster[3].line(lambda it: "node reached" in it, 30, "reach another node")
+        assert not any("no tier_url" in it for it in cluster[3].output.lines)
+
+        cluster[3].stop()
         cluster[3].sets = [it for it in cluster[3].sets if not it.startswith("tier_url")]
         cluster.start_again([3])
         cluster[3].line(lambda it: "unhealthy" in it and "no tier_url" in it, 30, "say why")

@@ -60,7 +60,6 @@ impl Service for Shard {
         self.core.store.take_attached(out.disk());
         announce_offline(&mut self.core, out);
         follow_nodes(&mut self.core, now);
-        crate::owners::tiering::check_settings(&mut self.core);
         self.login(out).follow_metadata();
         self.policies.quotas.follow_metadata(&mut self.core, out);
         let (owners, mut cx) = self.split(now, out);
@@ -68,6 +67,8 @@ impl Service for Shard {
             node.start(&mut cx);
         }
         owners.replicas.start(&mut cx);
+        // Only now does the image have this node's settings.
+        crate::owners::tiering::check_settings(cx.core);
         cx.notify(Event::Metadata(MetadataEvent::Applied));
         owners
             .metadata
