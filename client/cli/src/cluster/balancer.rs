@@ -31,7 +31,9 @@ pub struct BalancerArguments {
 }
 
 async fn page(client: &Client, page: Option<Cursor>) -> Result<Option<Report>, CommandError> {
-    let bytes = match client.call(Target::Any, &DescribeBalancer { page }).await {
+    // Another node would forward the request, but does not respond while it is behind with the metadata.
+    let call = DescribeBalancer { page };
+    let bytes = match client.call(Target::Controller, &call).await {
         Ok(bytes) if !bytes.is_empty() => bytes,
         Err(error) if error.kind() == ErrorKind::Retriable => return Err(error.into()),
         // Other brokers reject the request, or ignore its tagged field.
