@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kit import commands
+from kit import commands, machine
 from kit.cluster import Cluster
 from kit.procedures import command, fourth_node, place_topic
 from kit.waiting import until
@@ -92,3 +92,15 @@ def test_unknown_names_and_obstacles_are_reported(args: Namespace, directory: Pa
             cluster[3].kill()
             assert move.stdout and "node 3 is down" in move.stdout.readline()
             move.kill()
+
+
+def test_the_balancer_is_shown_without_a_connection_to_the_controller(
+    args: Namespace, directory: Path
+) -> None:
+    with Cluster(args.binary, directory) as cluster:
+        cluster.stop()
+        for node in cluster.nodes.values():
+            node.sets = [*node.sets, f"advertised=127.0.0.1:{machine.free_port()}"]
+        cluster.start_again(cluster.nodes)
+
+        assert "The balancer is on" in command(cluster, "cluster", "balancer")

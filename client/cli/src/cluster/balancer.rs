@@ -1,12 +1,14 @@
 //! `highwater cluster balancer`, and the requests that other commands share with it.
 
+use std::time::Duration;
+
 use clap::Args;
 use highwater_balancer::{Cursor, Layout, Report};
-use highwater_client::ErrorKind;
 use highwater_client::calls::{
     AlterConfig, AlterConfigs, ConfigOperation, ConfigResource, DescribeBalancer, Target,
 };
 use highwater_client::driver::on_tokio::Client;
+use highwater_client::{ClientError, ErrorKind};
 use highwater_wire::{BALANCER_MODE, NODE_MODE};
 use serde_json::{Value, json};
 
@@ -15,6 +17,9 @@ use crate::arguments::Common;
 use crate::output::{Lean, Table, line, or_dash, size};
 use crate::progress::Waiting;
 use crate::watch::{self, Watch};
+
+/// `cluster status` waits a second for the report, which leaves the controller most of it.
+const FORWARDING_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
 pub struct BalancerArguments {
@@ -30,10 +35,22 @@ pub struct BalancerArguments {
     watch: Watch,
 }
 
+/// Any node forwards the request, also to a controller that has just changed or that this client cannot
+/// reach. A node with a full disk may not respond, so the controller is asked too after a while.
+async fn ask(client: &Client, call: &DescribeBalancer) -> Result<Vec<u8>, ClientError> {
+    let directly = async {
+        tokio::time::sleep(FORWARDING_TIMEOUT).await;
+        client.call(Target::Controller, call).await
+    };
+
+    tokio::select! {
+        forwarded = client.call(Target::Any, call) => forwarded,
+        Ok(bytes) = directly => Ok(bytes),
+    }
+}
+
 async fn page(client: &Client, page: Option<Cursor>) -> Result<Option<Report>, CommandError> {
-    // Another node would forward the request, but does not respond while it is behind with the metadata.
-    let call = DescribeBalancer { page };
-    let bytes = match client.call(Target::Controller, &call).await {
+    let bytes = match ask(client, &DescribeBalancer { page }).await {
         Ok(bytes) if !bytes.is_empty() => bytes,
         Err(error) if error.kind() == ErrorKind::Retriable => return Err(error.into()),
         // Other brokers reject the request, or ignore its tagged field.
