@@ -100,6 +100,15 @@ def test_the_mode_survives_an_operators_slips(args: Namespace, path: Path) -> No
         assert kafka.create_topic_error(site.log_in("app"), "u") == TOPIC_DENIED
 
 
+def test_a_node_that_starts_with_a_weakened_mode_warns(args: Namespace, path: Path) -> None:
+    site = new_site(args, path)
+    with serving(site, "authorization_mode=enforce") as node:
+        site.admin("config", "set", "--all-brokers", "authorization.mode=off")
+        node.stop()
+        node.start_again()
+        node.line(lambda it: "is weaker than authorization_mode" in it, 10, "warn")
+
+
 def test_a_quota_pauses_its_user_until_it_is_removed(args: Namespace, path: Path) -> None:
     site = new_site(args, path)
     with serving(site), site.log_in() as admin:

@@ -50,7 +50,6 @@ pub struct Replicas {
 impl Replicas {
     /// Opens the recovered logs.
     pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
-        cx.core.image.configure_node(&cx.core.node.config);
         apply_expirations(cx);
         for topic in topics(cx) {
             let entry = cx.core.table.by_id(topic.id);

@@ -57,9 +57,13 @@ impl Service for Shard {
     }
 
     fn on_start(&mut self, now: Now, out: &mut Outbox<Message>) {
+        // The checks below compare the metadata with this node's settings.
+        self.core.image.configure_node(&self.core.node.config);
+
         self.core.store.take_attached(out.disk());
         announce_offline(&mut self.core, out);
         follow_nodes(&mut self.core, now);
+        crate::owners::tiering::check_settings(&mut self.core);
         self.login(out).follow_metadata();
         self.policies.quotas.follow_metadata(&mut self.core, out);
         let (owners, mut cx) = self.split(now, out);
@@ -67,8 +71,6 @@ impl Service for Shard {
             node.start(&mut cx);
         }
         owners.replicas.start(&mut cx);
-        // Only now does the image have this node's settings.
-        crate::owners::tiering::check_settings(cx.core);
         cx.notify(Event::Metadata(MetadataEvent::Applied));
         owners
             .metadata
