@@ -37,6 +37,14 @@ pub fn check(catalog: &mut Catalog, choice: &Choice, bytes: &[u8]) -> bool {
         serde_json::from_str::<serde::de::IgnoredAny>(&decoded.json).is_ok()
             && !decoded.json.contains('\n')
     );
+
+    // The framing may name another Protobuf message than the choice does.
+    let message = decoded.schema.rsplit_once('#').map(|it| it.1.to_owned());
+    let choice = &Choice {
+        message,
+        ..choice.clone()
+    };
+
     // Encoding is stricter: it checks the precision of decimals, and JSON Schema.
     if let Ok(again) = catalog.encode(decoded.json.as_bytes(), choice) {
         let again = catalog

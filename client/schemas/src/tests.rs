@@ -58,6 +58,13 @@ fn samples_return_unchanged_and_edited_ones_are_rejected_or_stable() {
 }
 
 #[test]
+fn a_record_of_another_message_is_stable() {
+    let [_, (quote, _), _] = samples();
+    let envelope = b"\0\0\0\0\x07\0\x40\0";
+    assert!(check(&mut Catalog::default(), &quote, envelope));
+}
+
+#[test]
 fn no_prefix_of_an_avro_record_decodes() {
     let mut catalog = Catalog::default();
     let [(choice, json), ..] = samples();
