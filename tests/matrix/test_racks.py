@@ -10,6 +10,7 @@ import time
 from dataclasses import replace
 
 import pytest
+from confluent_kafka import Producer
 
 from kit import commands, kafka, machine, procedures
 from kit.records import record_batch
@@ -156,3 +157,24 @@ def test_each_rack_fails_and_two_nodes_die(args):
             cluster.nodes.pop(node).kill()
         for load in loads:
             print("summary:", load.check())
+
+
+@pytest.mark.full
+@pytest.mark.needs(*SHAPE.needs())
+def test_a_client_that_starts_in_a_cut_off_rack_finds_the_others(args):
+    shape = replace(SHAPE, nodes=9, racks="aaabbbccc")
+    with machine.directory("racks") as directory, Stage(args.binary, directory, shape) as stage:
+        cluster = stage.start("main")
+        procedures.command(cluster, "topic", "create", PROBE)
+        procedures.wait_until_whole(cluster)
+        stage.sites[0].network.separate([7, 8, 9])
+        cluster[9].line(lambda it: "cut off from its cluster" in it, 30, "notice the cut")
+        # A node lists a lost one for some more seconds, which would hide the fault.
+        with cluster[1].connect() as link:
+            until(lambda: kafka.broker_count(link) == 6, "the rack is no longer listed", 30, 1)
+
+        producer = Producer({"bootstrap.servers": cluster[9].address, "log_level": 0})
+        errors = []
+        producer.produce(PROBE, "sent", on_delivery=lambda error, _: errors.append(error))
+        producer.flush(60)
+        assert errors == [None]

@@ -164,7 +164,12 @@ fn encode_around(
 ) -> Encoded {
     let (version, access) = (request.version, core.access(request));
     let cluster_id = core.node.cluster_id.to_string();
-    let advertised = core.on_listener(request, core.brokers());
+    // Clients forget the brokers that are not listed. Those of an isolated node would know only its side.
+    let listed = match core.is_isolated() {
+        true => core.known_brokers(),
+        false => core.brokers(),
+    };
+    let advertised = core.on_listener(request, listed);
     let brokers: Vec<MetadataResponseBroker<'_>> = advertised
         .iter()
         .map(|broker| MetadataResponseBroker {
