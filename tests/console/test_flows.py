@@ -1,6 +1,7 @@
 """Every page and action, on three nodes of which one is killed midway."""
 
 import os
+import time
 from argparse import Namespace
 from pathlib import Path
 from typing import Any
@@ -209,6 +210,8 @@ def transactions(it: Console, cluster: Cluster) -> None:
         producer.begin_transaction()
         producer.produce("orders", "pending", partition=0)
         assert not producer.flush(30)
+        # The console measures the ages one after another, so they have to differ clearly.
+        time.sleep(2)
     it.open("transactions")
     assert it.page.locator("td:first-child").all_inner_texts() == ["older", AS_TEXT]
     it.audit("transactions")
