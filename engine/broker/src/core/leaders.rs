@@ -71,7 +71,7 @@ impl Core {
         view.expect("only a member of a cluster hears of other nodes")
     }
 
-    /// The brokers that Metadata lists, including those that were lost moments ago.
+    /// The brokers that are up, and those that were lost moments ago.
     #[must_use]
     pub fn brokers(&self) -> Vec<AdvertisedBroker> {
         self.brokers_up_within(LISTED_MS)
