@@ -1,5 +1,6 @@
 //! The cluster as one thing: links to its brokers, metadata, and calls that find their broker.
 
+mod any_broker;
 mod metadata;
 
 use std::cell::{Cell, RefCell};
@@ -71,7 +72,8 @@ pub(super) struct Inner {
     troubles: RefCell<BTreeMap<Source, ClientError>>,
     /// A link opened or failed, or metadata arrived.
     pub(super) changed: Signal,
-    attempts: Cell<usize>,
+    /// How often it has searched for any broker.
+    searches: Cell<usize>,
 }
 
 /// What may fail for a while and is tried again in the background.
@@ -189,7 +191,7 @@ impl<R: Runtime> Client<R> {
                 refreshing: RefCell::default(),
                 troubles: RefCell::default(),
                 changed: Signal::default(),
-                attempts: Cell::new(0),
+                searches: Cell::new(0),
             }),
             runtime: PhantomData,
         }
@@ -264,41 +266,6 @@ impl<R: Runtime> Client<R> {
             self.security(),
         )
         .await
-    }
-
-    /// A link to any broker: an open one, else one of the known brokers, else a bootstrap address.
-    pub(super) async fn any_link(&self) -> Result<Rc<Link>, ClientError> {
-        let open = |link: &&Rc<Link>| link.is_open();
-        if let Some(link) = self.inner.links.borrow().values().find(open) {
-            return Ok(Rc::clone(link));
-        }
-        if let Some(link) = self.inner.bootstrap_link.borrow().as_ref().filter(open) {
-            return Ok(Rc::clone(link));
-        }
-        let mut addresses = self.inner.bootstrap.clone();
-        let known = self.with_metadata(|metadata| {
-            metadata
-                .brokers()
-                .map(|one| format!("{}:{}", one.host, one.port))
-                .collect::<Vec<_>>()
-        });
-        addresses.extend(known);
-        let first = self.inner.attempts.get();
-        self.inner.attempts.set(first + 1);
-        let mut last = None;
-        for step in 0..addresses.len() {
-            match self
-                .open(&addresses[(first + step) % addresses.len()])
-                .await
-            {
-                Ok(link) => {
-                    let mut place = self.inner.bootstrap_link.borrow_mut();
-                    return Ok(keep_first(&mut place, link));
-                }
-                Err(error) => last = Some(error),
-            }
-        }
-        Err(last.unwrap_or_else(|| ClientError::Usage("no broker is known".to_string())))
     }
 
     /// A link to one broker.

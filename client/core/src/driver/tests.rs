@@ -31,6 +31,7 @@ use crate::calls::{CreateTopic, Target};
 use crate::connection::RequestHead;
 use crate::consumer::{ConsumerSettings, Start};
 use crate::error::ClientError;
+use crate::metadata::MetadataCache;
 use crate::producer::ProducerSettings;
 use crate::record::RecordToSend;
 
@@ -70,6 +71,7 @@ macro_rules! on_every_runtime {
 on_every_runtime!(
     a_link_to_a_broker_that_does_not_answer_gives_its_socket_and_tasks_back,
     a_peer_that_speaks_something_else_is_left,
+    a_silent_address_does_not_hold_up_the_next,
     a_topic_made_by_an_attempt_whose_answer_was_lost_counts_as_created,
     a_consumer_whose_broker_does_not_know_fetch_fails_instead_of_waiting,
     trouble_ends_when_the_broker_is_back,
@@ -423,6 +425,25 @@ fn create_topic() -> CreateTopic {
         partitions: 1,
         ..CreateTopic::default()
     }
+}
+
+fn a_silent_address_does_not_hold_up_the_next<R: Harness>() {
+    // The kernel accepts connections for it, but nobody reads them.
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let (address, served) = broker(1, offered(&[(ApiKey::Metadata, 1)]), |_| Reaction::Ignore);
+    let bootstrap = format!("{},{address}", silent.local_addr().expect("an address"));
+    let settings = ClientSettings {
+        connect_timeout_ms: 3_600_000,
+        ..ClientSettings::default()
+    };
+
+    let controller = R::block_on(async {
+        let client = R::timeout(PATIENCE, Client::<R>::connect(&bootstrap, settings)).await?;
+        Some(client.map(|it| it.with_metadata(MetadataCache::controller_id)))
+    });
+
+    assert_eq!(controller.expect("a runtime"), Some(Ok(Some(BROKER_ID))));
+    drop(served);
 }
 
 /// Kafka answers CreateTopics before every broker knows the topic.
