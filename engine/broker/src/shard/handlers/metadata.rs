@@ -20,6 +20,7 @@ use highwater_wire::metadata::{
 
 use super::authorized_operations::if_requested;
 use super::{Context, Encoded, Handled, Owners, REQUEST_ENTRIES_MAX, as_code};
+use crate::base::offline::NO_LEADER;
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
 use crate::core::format::is_newer_topic;
@@ -182,7 +183,7 @@ fn encode_around(
     let response = MetadataResponse {
         brokers: Array::from(&brokers),
         cluster_id: Some(&cluster_id),
-        controller_id: core.controller_id(),
+        controller_id: listed_controller(core),
         topics: Array::from(topics),
         cluster_authorized_operations: if_requested(
             decoded.include_cluster_authorized_operations,
@@ -193,6 +194,14 @@ fn encode_around(
         ..Default::default()
     };
     response.encode(version, bytes)
+}
+
+/// An isolated node lists the nodes that it cannot reach, but does not know that one of them is in control.
+fn listed_controller(core: &Core) -> i32 {
+    match core.controller_id() {
+        id if core.is_isolated() && !core.is_up(id) => NO_LEADER,
+        id => id,
+    }
 }
 
 fn partition_rows<'a>(
