@@ -17,6 +17,7 @@ use serde_json::json;
 
 use crate::CommandError;
 use crate::arguments::Common;
+use crate::config::running_broker;
 use crate::confirmation::{Confirmation, deleted};
 use crate::output::{Lean, Table, counted, line, print_either};
 use crate::watch::{Report, Watch};
@@ -408,10 +409,7 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), CommandError> {
 
 /// All ACLs and roles, and the settings of one broker.
 async fn rules_of(client: &Client) -> Result<(Acls, Vec<ConfigEntry>), CommandError> {
-    let (mut acls, broker) = (
-        Acls::default(),
-        client.with_metadata(|it| it.brokers().next().map_or(0, |it| it.id)),
-    );
+    let mut acls = Acls::default();
     client
         .call(Target::Any, &DescribeAcls(AclFilter::ALL))
         .await?
@@ -420,6 +418,8 @@ async fn rules_of(client: &Client) -> Result<(Acls, Vec<ConfigEntry>), CommandEr
     for it in client.call(Target::Any, &ListRoles).await? {
         acls.roles.set(&it, true);
     }
+
+    let broker = running_broker(client).await;
     let settings = client
         .call(
             Target::Broker(broker),

@@ -377,6 +377,16 @@ const THROTTLES: [&str; 3] = [
     "replica.alter.log.dirs.io.max.bytes.per.second",
 ];
 
+/// A broker that can be asked for its settings. Metadata also lists brokers that are down, so it only
+/// serves where the cluster cannot be described.
+pub(crate) async fn running_broker(client: &Client) -> i32 {
+    let cluster = client.call(Target::Any, &DescribeCluster).await.ok();
+    let running = cluster.and_then(|it| it.brokers.into_iter().find(|it| !it.fenced));
+
+    let first_listed = || client.with_metadata(|it| it.brokers().next().map_or(0, |it| it.id));
+    running.map_or_else(first_listed, |it| it.id)
+}
+
 /// All keys of a resource, set or not; `None` if the broker does not tell.
 async fn known_keys(client: &Client, resource: &ConfigResource) -> Option<Vec<String>> {
     let of_broker = |id| (Target::Broker(id), ConfigResource::Broker(id));
@@ -384,10 +394,7 @@ async fn known_keys(client: &Client, resource: &ConfigResource) -> Option<Vec<St
         ConfigResource::Topic(_) => (Target::Any, resource.clone()),
         ConfigResource::Broker(id) => of_broker(*id),
         // Only a single broker lists the keys that are not set.
-        ConfigResource::AllBrokers => {
-            let cluster = client.call(Target::Any, &DescribeCluster).await.ok()?;
-            of_broker(cluster.brokers.iter().find(|it| !it.fenced)?.id)
-        }
+        ConfigResource::AllBrokers => of_broker(running_broker(client).await),
     };
     let entries = client
         .call(target, &DescribeConfigs { resource })
