@@ -61,9 +61,21 @@ def delete_topic(connection, topic):
     assert error == 0, f"DeleteTopics {topic}: error {error}"
 
 
+def brokers_and_controller(connection):
+    """Their ids by Metadata 1, about no topic."""
+    answer = Reader(connection.call(Api.METADATA, 1, struct.pack(">i", 0)))
+    brokers = []
+    for _ in range(answer.number("i")):
+        brokers.append(answer.number("i"))
+        # Host, port, rack.
+        answer.string()
+        answer.numbers("i")
+        answer.string()
+    return sorted(brokers), answer.number("i")
+
+
 def broker_count(connection):
-    """By Metadata 1, about no topic."""
-    return Reader(connection.call(Api.METADATA, 1, struct.pack(">i", 0))).number("i")
+    return len(brokers_and_controller(connection)[0])
 
 
 def quorum_leader(connection):

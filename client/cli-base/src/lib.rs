@@ -8,6 +8,7 @@
 pub mod arguments;
 pub mod confirmation;
 pub mod consume;
+pub mod coordinators;
 pub mod deletions;
 mod escapes;
 pub mod group_listing;

@@ -3,20 +3,21 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use highwater_cli_base::coordinators::{self, Coordinators, Responses};
+use highwater_client::ClientError;
 use highwater_client::calls::{
     AbortInPartition, DescribeProducers, DescribeTransaction, DescribedTransaction,
-    InitTransactions, ListTransactions, ListedTransaction, Target,
+    InitTransactions, ListTransactions, ListedTransaction,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
-use highwater_client::{ClientError, ErrorKind};
 use serde_json::{Value, json};
 
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, Execution};
 use crate::loss::{Loss, accept};
-use crate::output::{Lean, Table, age, or_dash, print_either, warn};
+use crate::output::{Lean, Table, age, or_dash, print_either};
 use crate::watch::{Report, Watched};
 
 pub(crate) const HELP: &str = "Examples:
@@ -24,6 +25,11 @@ pub(crate) const HELP: &str = "Examples:
   highwater transaction list --topic orders        what holds back read_committed consumers
   highwater transaction describe billing-1
   highwater transaction abort billing-1";
+
+const COORDINATORS: Coordinators = Coordinators {
+    topic: "__transaction_state",
+    subjects: "transactions",
+};
 
 const STATES: [&str; 6] = [
     "Empty",
@@ -122,7 +128,7 @@ pub(crate) async fn run(command: TransactionCommand) -> Result<(), CommandError>
         TransactionCommand::Abort(arguments) => abort(arguments).await,
         TransactionCommand::AcceptLoss { common, execution } if execution.is_wanted() => {
             let loss = Loss {
-                topic: "__transaction_state",
+                topic: COORDINATORS.topic,
                 partitions: &[],
                 records: "transactions",
                 without_topic: "producers have to start again",
@@ -143,23 +149,26 @@ pub(crate) async fn run(command: TransactionCommand) -> Result<(), CommandError>
     }
 }
 
-/// Of all brokers, by id.
-async fn listed(
-    client: &Client,
-    states: Vec<String>,
-) -> Result<BTreeMap<String, ListedTransaction>, ClientError> {
-    client.refresh(Some(Vec::new())).await?;
-    let (call, mut found) = (ListTransactions { states }, BTreeMap::new());
-    for broker in client.with_metadata(|it| Vec::from_iter(it.brokers().map(|it| it.id))) {
-        // A broker that has just gone down is still listed, and others have its ids.
-        match client.call(Target::Broker(broker), &call).await {
-            Err(error) if error.code().is_none() && error.kind() == ErrorKind::Retriable => {
-                warn(&format!("broker {broker} is left out: {error}"))
-            }
-            rows => found.extend(rows?.into_iter().map(|it| (it.id.clone(), it))),
-        }
+/// The transactions of all coordinators.
+struct Listing {
+    by_id: BTreeMap<String, ListedTransaction>,
+    /// Some may be missing, because a coordinator is down.
+    failure: Option<CommandError>,
+}
+
+async fn listed(client: &Client, states: Vec<String>) -> Result<Listing, ClientError> {
+    let call = ListTransactions { states };
+    let is_rejected = |it: &Responses<_>| it.rejection.is_some();
+    let responses = COORDINATORS.ask(client, &call, is_rejected).await?;
+    if let Some(error) = responses.rejection {
+        return Err(error);
     }
-    Ok(found)
+
+    let found = responses.found.into_iter().flatten();
+    Ok(Listing {
+        by_id: found.map(|it| (it.id.clone(), it)).collect(),
+        failure: coordinators::failure(&responses.gaps),
+    })
 }
 
 async fn described(client: &Client, id: &str) -> Result<DescribedTransaction, ClientError> {
@@ -202,13 +211,17 @@ async fn list(client: &Client, states: &[String]) -> Result<Report, CommandError
         ]),
         Vec::new(),
     );
-    for it in listed(client, states).await?.into_values() {
+    let listing = listed(client, states).await?;
+    for it in listing.by_id.into_values() {
         rows.push(
             json!({"transactional_id": it.id, "producer_id": it.producer_id, "state": it.state}),
         );
         table.row(vec![it.id, it.producer_id.to_string(), it.state]);
     }
-    Ok(Report::new(Value::Array(rows), table.render()))
+
+    let mut report = Report::new(Value::Array(rows), table.render());
+    report.failure = listing.failure;
+    Ok(report)
 }
 
 async fn list_open(client: &Client, topic: &str) -> Result<Report, CommandError> {
@@ -230,7 +243,7 @@ async fn list_open(client: &Client, topic: &str) -> Result<Report, CommandError>
             .into_iter()
             .filter(|it| it.open_from.is_some())
         {
-            let id = owner(client, &open, (it.producer.id, &call.partition)).await?;
+            let id = owner(client, &open.by_id, (it.producer.id, &call.partition)).await?;
             rows.push(json!({
                 "partition": partition,
                 "start_offset": it.open_from,
@@ -247,7 +260,10 @@ async fn list_open(client: &Client, topic: &str) -> Result<Report, CommandError>
             ]);
         }
     }
-    Ok(Report::new(Value::Array(rows), table.render()))
+
+    let mut report = Report::new(Value::Array(rows), table.render());
+    report.failure = open.failure;
+    Ok(report)
 }
 
 async fn describe(client: &Client, id: &str) -> Result<Report, CommandError> {
@@ -376,17 +392,20 @@ async fn abort_hanging(
             })
     };
     let producer_id = find().await?.producer.id;
-    if let Some(id) = owner(
-        client,
-        &listed(client, open_states()).await?,
-        (producer_id, &at),
-    )
-    .await?
-    {
+
+    // An absent coordinator may have committed the transaction in other partitions.
+    let open = listed(client, open_states()).await?;
+    if let Some(failure) = open.failure {
+        return Err(CommandError::Failed(format!(
+            "it is unknown whether it hangs, so nothing was aborted: {failure}"
+        )));
+    }
+    if let Some(id) = owner(client, &open.by_id, (producer_id, &at)).await? {
         return Err(CommandError::Failed(format!(
             "it does not hang, and aborting one partition would tear it; abort {id:?} instead"
         )));
     }
+
     // If it has ended by itself meanwhile, the marker would hit the producer's next transaction.
     let call = AbortInPartition {
         partition: at.clone(),
