@@ -72,6 +72,7 @@ on_every_runtime!(
     a_link_to_a_broker_that_does_not_answer_gives_its_socket_and_tasks_back,
     a_peer_that_speaks_something_else_is_left,
     a_silent_address_does_not_hold_up_the_next,
+    a_silent_address_does_not_hide_the_response_of_another,
     a_topic_made_by_an_attempt_whose_answer_was_lost_counts_as_created,
     a_consumer_whose_broker_does_not_know_fetch_fails_instead_of_waiting,
     trouble_ends_when_the_broker_is_back,
@@ -444,6 +445,37 @@ fn a_silent_address_does_not_hold_up_the_next<R: Harness>() {
 
     assert_eq!(controller.expect("a runtime"), Some(Ok(Some(BROKER_ID))));
     drop(served);
+}
+
+fn a_silent_address_does_not_hide_the_response_of_another<R: Harness>() {
+    let [silent, stranger] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let [silent_address, address] =
+        [&silent, &stranger].map(|it| it.local_addr().expect("an address"));
+    let served = std::thread::spawn(move || {
+        let respond = |mut stream: TcpStream| {
+            stream.write_all(b"\0\0\0\x06\0\0\0\0xx").expect("a client");
+            stream
+        };
+        // The sockets stay open, so that the client cannot see a reset first.
+        Vec::from_iter(stranger.incoming().flatten().take(2).map(respond))
+    });
+    let settings = ClientSettings {
+        connect_timeout_ms: 1_500,
+        ..ClientSettings::default()
+    };
+
+    for bootstrap in [
+        format!("{silent_address},{address}"),
+        format!("{address},{silent_address}"),
+    ] {
+        let connected = R::block_on(Client::<R>::connect(&bootstrap, settings.clone()));
+        let error = connected.expect("a runtime").err();
+        assert!(
+            matches!(error, Some(ClientError::Protocol { .. })),
+            "{error:?}"
+        );
+    }
+    served.join().expect("no panic");
 }
 
 /// Kafka answers CreateTopics before every broker knows the topic.

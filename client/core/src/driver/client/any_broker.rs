@@ -8,7 +8,7 @@ use super::{Client, keep_first};
 use crate::driver::Runtime;
 use crate::driver::link::Link;
 use crate::driver::signal::Signal;
-use crate::error::ClientError;
+use crate::error::{ClientError, ErrorKind};
 
 /// How long an address may take before the next one is tried beside it. Metadata can list brokers that
 /// are silent, and each of them would otherwise cost the whole connect timeout.
@@ -19,7 +19,8 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(500);
 struct Search {
     running: Cell<usize>,
     found: RefCell<Option<Rc<Link>>>,
-    last_error: RefCell<Option<ClientError>>,
+    /// Each with the position of its address.
+    errors: RefCell<Vec<(usize, ClientError)>>,
     attempt_ended: Signal,
 }
 
@@ -27,6 +28,15 @@ impl Search {
     async fn until_an_attempt_ends(&self) {
         let seen = self.attempt_ended.seen();
         self.attempt_ended.changed_since(seen).await;
+    }
+
+    /// The error of the last address, unless a broker has given a reason, such as a wrong password.
+    fn failure(&self) -> ClientError {
+        let errors = self.errors.take().into_iter();
+        let best =
+            errors.max_by_key(|(position, error)| (error.kind() == ErrorKind::Fatal, *position));
+        let no_address = || ClientError::Usage("no broker is known".to_string());
+        best.map_or_else(no_address, |(_, error)| error)
     }
 }
 
@@ -38,8 +48,8 @@ impl<R: Runtime> Client<R> {
         }
 
         let search = Rc::new(Search::default());
-        for address in self.addresses_in_turn() {
-            self.begin_attempt(address, Rc::clone(&search));
+        for (position, address) in self.addresses_in_turn().into_iter().enumerate() {
+            self.begin_attempt(position, address, Rc::clone(&search));
             R::timeout(NEXT_ADDRESS_AFTER, search.until_an_attempt_ends()).await;
             if let Some(link) = search.found.take() {
                 return Ok(link);
@@ -53,8 +63,7 @@ impl<R: Runtime> Client<R> {
             }
         }
 
-        let no_address = || ClientError::Usage("no broker is known".to_string());
-        Err(search.last_error.take().unwrap_or_else(no_address))
+        Err(search.failure())
     }
 
     fn any_open_link(&self) -> Option<Rc<Link>> {
@@ -85,7 +94,7 @@ impl<R: Runtime> Client<R> {
 
     /// The attempt is a task that outlives the search, because a link that is dropped while it opens would
     /// keep its socket.
-    fn begin_attempt(&self, address: String, search: Rc<Search>) {
+    fn begin_attempt(&self, position: usize, address: String, search: Rc<Search>) {
         let client = self.clone();
         search.running.set(search.running.get() + 1);
 
@@ -95,9 +104,7 @@ impl<R: Runtime> Client<R> {
                     let kept = keep_first(&mut client.inner.bootstrap_link.borrow_mut(), link);
                     search.found.replace(Some(kept));
                 }
-                Err(error) => {
-                    search.last_error.replace(Some(error));
-                }
+                Err(error) => search.errors.borrow_mut().push((position, error)),
             }
             search.running.set(search.running.get() - 1);
             search.attempt_ended.notify();
