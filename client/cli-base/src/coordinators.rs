@@ -35,6 +35,8 @@ pub struct Responses<T> {
     pub gaps: Vec<String>,
     /// The first error code that a broker returned. It is among the gaps too.
     pub rejection: Option<ClientError>,
+    /// A node is down and the user may not describe the topic, so there can be gaps that nobody reports.
+    pub is_unverified: bool,
 }
 
 /// The brokers that may be coordinators.
@@ -66,7 +68,11 @@ impl Candidates {
 
     /// Whether something is missing if this broker does not respond.
     fn needs(&self, broker: i32) -> bool {
-        self.leaders.contains(&Some(broker)) || (self.leaders.is_empty() && !self.is_topic_absent)
+        self.leaders.contains(&Some(broker)) || self.are_leaders_hidden()
+    }
+
+    fn are_leaders_hidden(&self) -> bool {
+        self.leaders.is_empty() && !self.is_topic_absent
     }
 }
 
@@ -118,6 +124,7 @@ impl Coordinators {
         let mut responses = self
             .ask_brokers(client, call, &candidates.brokers, needs)
             .await;
+        responses.is_unverified = candidates.are_leaders_hidden();
 
         let leaderless = candidates.leaders.iter().filter(|it| it.is_none()).count();
         if leaderless > 0 {
@@ -151,6 +158,7 @@ impl Coordinators {
             found: Vec::new(),
             gaps: Vec::new(),
             rejection: None,
+            is_unverified: false,
         };
         for (&broker, outcome) in brokers.iter().zip(outcomes) {
             match outcome {

@@ -17,7 +17,7 @@ use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, Execution};
 use crate::loss::{Loss, accept};
-use crate::output::{Lean, Table, age, or_dash, print_either};
+use crate::output::{Lean, Table, age, or_dash, print_either, warn};
 use crate::watch::{Report, Watched};
 
 pub(crate) const HELP: &str = "Examples:
@@ -154,6 +154,32 @@ struct Listing {
     by_id: BTreeMap<String, ListedTransaction>,
     /// Some may be missing, because a coordinator is down.
     failure: Option<CommandError>,
+    /// This user cannot find out whether some are missing.
+    is_unverified: bool,
+}
+
+const UNVERIFIED: &str = "transactions may be missing: a node is down, and it takes Describe on the topic \
+                          __transaction_state to find out whether that matters";
+
+impl Listing {
+    fn into_report(self, rows: Vec<Value>, table: &Table) -> Report {
+        if self.is_unverified && self.failure.is_none() {
+            warn(UNVERIFIED);
+        }
+
+        let mut report = Report::new(Value::Array(rows), table.render());
+        report.failure = self.failure;
+        report
+    }
+
+    /// Why it cannot show that a transaction has no coordinator.
+    fn doubt(&self) -> Option<String> {
+        let unverified = self.is_unverified.then(|| UNVERIFIED.to_owned());
+        self.failure
+            .as_ref()
+            .map(ToString::to_string)
+            .or(unverified)
+    }
 }
 
 async fn listed(client: &Client, states: Vec<String>) -> Result<Listing, ClientError> {
@@ -168,6 +194,7 @@ async fn listed(client: &Client, states: Vec<String>) -> Result<Listing, ClientE
     Ok(Listing {
         by_id: found.map(|it| (it.id.clone(), it)).collect(),
         failure: coordinators::failure(&responses.gaps),
+        is_unverified: responses.is_unverified,
     })
 }
 
@@ -180,12 +207,17 @@ async fn described(client: &Client, id: &str) -> Result<DescribedTransaction, Cl
 /// The transactional id whose coordinator is going to end a producer's transaction in a partition.
 async fn owner(
     client: &Client,
-    open: &BTreeMap<String, ListedTransaction>,
+    open: &Listing,
     (producer_id, at): (i64, &TopicPartition),
 ) -> Result<Option<String>, ClientError> {
-    let Some(it) = open.values().find(|it| it.producer_id == producer_id) else {
+    let Some(it) = open.by_id.values().find(|it| it.producer_id == producer_id) else {
         return Ok(None);
     };
+    // A coordinator that has lost its majority still lists its ids, but does not describe them.
+    if open.doubt().is_some() {
+        return Ok(Some(it.id.clone()));
+    }
+
     Ok(described(client, &it.id)
         .await?
         .partitions
@@ -212,16 +244,17 @@ async fn list(client: &Client, states: &[String]) -> Result<Report, CommandError
         Vec::new(),
     );
     let listing = listed(client, states).await?;
-    for it in listing.by_id.into_values() {
+    for it in listing.by_id.values() {
         rows.push(
             json!({"transactional_id": it.id, "producer_id": it.producer_id, "state": it.state}),
         );
-        table.row(vec![it.id, it.producer_id.to_string(), it.state]);
+        table.row(vec![
+            it.id.clone(),
+            it.producer_id.to_string(),
+            it.state.clone(),
+        ]);
     }
-
-    let mut report = Report::new(Value::Array(rows), table.render());
-    report.failure = listing.failure;
-    Ok(report)
+    Ok(listing.into_report(rows, &table))
 }
 
 async fn list_open(client: &Client, topic: &str) -> Result<Report, CommandError> {
@@ -243,7 +276,7 @@ async fn list_open(client: &Client, topic: &str) -> Result<Report, CommandError>
             .into_iter()
             .filter(|it| it.open_from.is_some())
         {
-            let id = owner(client, &open.by_id, (it.producer.id, &call.partition)).await?;
+            let id = owner(client, &open, (it.producer.id, &call.partition)).await?;
             rows.push(json!({
                 "partition": partition,
                 "start_offset": it.open_from,
@@ -260,10 +293,7 @@ async fn list_open(client: &Client, topic: &str) -> Result<Report, CommandError>
             ]);
         }
     }
-
-    let mut report = Report::new(Value::Array(rows), table.render());
-    report.failure = open.failure;
-    Ok(report)
+    Ok(open.into_report(rows, &table))
 }
 
 async fn describe(client: &Client, id: &str) -> Result<Report, CommandError> {
@@ -395,12 +425,12 @@ async fn abort_hanging(
 
     // An absent coordinator may have committed the transaction in other partitions.
     let open = listed(client, open_states()).await?;
-    if let Some(failure) = open.failure {
+    if let Some(doubt) = open.doubt() {
         return Err(CommandError::Failed(format!(
-            "it is unknown whether it hangs, so nothing was aborted: {failure}"
+            "it is unknown whether it hangs, so nothing was aborted: {doubt}"
         )));
     }
-    if let Some(id) = owner(client, &open.by_id, (producer_id, &at)).await? {
+    if let Some(id) = owner(client, &open, (producer_id, &at)).await? {
         return Err(CommandError::Failed(format!(
             "it does not hang, and aborting one partition would tear it; abort {id:?} instead"
         )));
