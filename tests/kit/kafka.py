@@ -61,9 +61,8 @@ def delete_topic(connection, topic):
     assert error == 0, f"DeleteTopics {topic}: error {error}"
 
 
-def brokers_and_controller(connection):
-    """Their ids by Metadata 1, about no topic."""
-    answer = Reader(connection.call(Api.METADATA, 1, struct.pack(">i", 0)))
+def _read_brokers(answer):
+    """The ids in the list of a Metadata response."""
     brokers = []
     for _ in range(answer.number("i")):
         brokers.append(answer.number("i"))
@@ -71,7 +70,14 @@ def brokers_and_controller(connection):
         answer.string()
         answer.numbers("i")
         answer.string()
-    return sorted(brokers), answer.number("i")
+    return brokers
+
+
+def brokers_and_controller(connection):
+    """Their ids by Metadata 1, about no topic."""
+    answer = Reader(connection.call(Api.METADATA, 1, struct.pack(">i", 0)))
+    brokers = sorted(_read_brokers(answer))
+    return brokers, answer.number("i")
 
 
 def broker_count(connection):
@@ -99,12 +105,7 @@ def placements(connection, topic):
     """{partition: its `Placement`} by Metadata 4; creates no topic."""
     body = struct.pack(">i", 1) + string(topic) + b"\0"
     answer = Reader(connection.call(Api.METADATA, 4, body), 4)
-    for _ in range(answer.number("i")):
-        # Id, host, port, rack.
-        answer.numbers("i")
-        answer.string()
-        answer.numbers("i")
-        answer.string()
+    _read_brokers(answer)
     # The cluster's id, the controller's, and the number of topics.
     answer.string()
     answer.numbers("ii")
