@@ -25,6 +25,7 @@ from kit.secure import PASSWORD
 from kit.transactions import Producer, stable
 from kit.waiting import until
 from tiering.tiered_history import EVENTS, RECORDS, History
+from tiering.tiered_topics import wait_for_checkpoint
 
 pytestmark = pytest.mark.default
 
@@ -202,6 +203,8 @@ def write(binary: Path, directory: Path, ending: str) -> None:
         history.create(broker)
         history.commit(broker)
         if "attach" in commands.output(binary, "tier", "--help"):
+            # A restore ends at a checkpoint, and none follows the transaction that stays open.
+            wait_for_checkpoint([broker])
             write_floor_and_attachment(broker)
     if "compaction_map_bytes" in template:
         write_table(broker)

@@ -8,7 +8,6 @@ planned move, which must lose nothing. TEST_ROUNDS is the number of disasters.
 
 import contextlib
 import json
-import math
 import random
 import shutil
 import subprocess
@@ -22,12 +21,13 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from kit import binary, commands, operations
+from kit import binary, commands
 from kit.bucket import Store, seaweedfs
 from kit.cluster import Cluster
 from kit.procedures import command, metric
 from kit.waiting import until
 from suite import needs
+from tiering.tiered_topics import wait_for_checkpoint
 from confluent_kafka import (
     OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition,
 )
@@ -50,7 +50,6 @@ INPUTS = {"billing": "orders", "summing": "invoices"}
 ABORTED_SHARE = 0.1
 LINES_PER_ROUND = 100
 CALL_S = 90
-CHECKPOINT = "highwater_tier_checkpoint"
 
 
 class Record(NamedTuple):
@@ -201,20 +200,6 @@ def audit(address: str) -> int:
     return sum(totals.values())
 
 
-def wait_for_checkpoint(cluster: Cluster) -> None:
-    """Returns when a checkpoint has all that was acknowledged before the call."""
-    began = time.monotonic()
-
-    def has_it(node: int) -> bool:
-        waited_s = time.monotonic() - began
-        values, _ = operations.samples(operations.get(cluster[node], "/metrics"))
-        is_young = values.get(f"{CHECKPOINT}_age_seconds", math.inf) < waited_s
-        return bool(is_young and not values[f"{CHECKPOINT}_left_out_partitions"])
-
-    until(lambda: any(map(has_it, cluster.nodes)),
-          lambda: f"a checkpoint is taken\n{cluster.said()}", CALL_S, 0.5)
-
-
 def load_and_destroy(cluster: Cluster, is_planned: bool, costs: Counter[str]) -> int:
     """Returns a sum of the totals that a restore must reach."""
     address = cluster.address
@@ -234,7 +219,7 @@ def load_and_destroy(cluster: Cluster, is_planned: bool, costs: Counter[str]) ->
             until(lambda: totals_of(address) == sums, "each order is counted once", CALL_S, 1)
 
         covered = sum(totals_of(address).values())
-        wait_for_checkpoint(cluster)
+        wait_for_checkpoint([cluster[it] for it in cluster.nodes], CALL_S)
         for name in ("holds_total", "hold_seconds_total", "failures_total"):
             for node in cluster.nodes:
                 costs[name] += metric(cluster, node, f"tier_checkpoint_{name}")

@@ -2,12 +2,14 @@
 
 import contextlib
 import json
+import math
+import time
 from argparse import Namespace
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from kit import kafka
+from kit import kafka, operations
 from kit.checks import running
 from kit.highwater import Highwater
 from kit.procedures import command
@@ -18,6 +20,7 @@ from security.setup import SETTINGS
 TIERED = ("--config=remote.storage.enable=true", "--config=local.retention.bytes=0")
 LINES = [f"{it:01000}" for it in range(400)]
 BEGAN_MS = now_ms() - 60_000
+CHECKPOINT = "highwater_tier_checkpoint"
 
 
 def settings(path: Path, hours: int = 0) -> list[str]:
@@ -33,6 +36,19 @@ def tier(server: Any, topic: str = "jobs") -> Any:
 
 def wait_for(server: Any, key: str, value: object, topic: str = "jobs") -> None:
     until(lambda: tier(server, topic).get(key) == value, lambda: str(tier(server, topic)))
+
+
+def wait_for_checkpoint(nodes: Sequence[Highwater], limit_s: float = 60) -> None:
+    """Returns when a checkpoint has all that was acknowledged before the call."""
+    began = time.monotonic()
+
+    def has_it(node: Highwater) -> bool:
+        waited_s = time.monotonic() - began
+        values, _ = operations.samples(operations.get(node, "/metrics"))
+        is_young = values.get(f"{CHECKPOINT}_age_seconds", math.inf) < waited_s
+        return bool(is_young and not values[f"{CHECKPOINT}_left_out_partitions"])
+
+    until(lambda: any(map(has_it, nodes)), "a checkpoint is taken", limit_s, 0.5)
 
 
 def read(server: Any, topic: str = "jobs", *more: str) -> list[str]:
