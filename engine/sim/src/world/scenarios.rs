@@ -454,12 +454,15 @@ fn with_clients(seed: u64, clients: &[Kind]) -> World {
 
 #[test]
 fn a_node_starts_after_a_topic_was_deleted_and_created_again() {
-    for seed in SEEDS {
+    for seed in 1..=16 {
         let mut world = with_clients(seed, &[Kind::Recyclers]);
-        for round in 0..3 {
+        for node in [0, 1, 2, 0, 1, 2] {
+            // On a slow disk the node's committed mark is often still before the deletion.
+            world.machines.slow_disk_for(node, 2 * SECOND);
             let before = world.counts().recreated_topics;
             world.pass_until(2 * SECOND, |it| it.counts().recreated_topics > before);
-            world.kill(round);
+
+            world.kill(node);
             world.heal();
             world.settle("all nodes are ready", World::are_all_ready);
         }
