@@ -3,13 +3,15 @@
 import gzip
 import json
 import random
+import signal
 import struct
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
-from kit import commands, kafka
+from kit import commands, kafka, machine
 from kit.checks import running
 from kit.cluster import Cluster
 from kit.messages import call, errors, values
@@ -230,6 +232,29 @@ def test_letters_use_a_partition_that_has_a_leader(args, directory):
         until(lambda: take(worker), "the job is delivered")
         worker.connection.close()
         until(lambda: total(cluster[1], "archived") == 1, "its letter is written", 60, 0.2)
+
+
+def test_no_acknowledgement_is_confirmed_while_its_coordinator_is_frozen(args, directory):
+    with Cluster(args.binary, directory, sets=SETTINGS) as cluster, ThreadPoolExecutor() as pool:
+        place_topic(cluster, "jobs", [1])
+        command(cluster, *CONFIG, EARLIEST)
+        command(cluster, "produce", "jobs", "-m", "first")
+        command(cluster, "consume", "jobs", "--share-group", "workers", "-n", 1)
+        command(cluster, "partition", "move", "__consumer_offsets", 0, "--to", 2)
+
+        command(cluster, "produce", "jobs", "-m", "second")
+        worker = Worker(cluster[1].connect(), joins=False)
+        until(lambda: any(values(worker.fetch(wait_ms=200), "acquired_records")), "a delivery")
+
+        coordinator = cluster[2].process
+        coordinator.send_signal(signal.SIGSTOP)
+        try:
+            until(lambda: machine.is_stopped(coordinator.pid), "the coordinator stands still")
+            responses, _ = wait([pool.submit(worker.acknowledge, (1, 1, ACCEPT))], timeout=1)
+        finally:
+            coordinator.send_signal(signal.SIGCONT)
+
+        assert all(it.result() for it in responses), "the node confirmed what it had not saved"
 
 
 def test_removed_jobs_are_announced_counted_and_logged(args):

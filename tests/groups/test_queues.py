@@ -17,7 +17,7 @@ from kit.messages import call, errors, values
 from kit.procedures import command
 from kit.queues import ACCEPT, REJECT, RELEASE, RENEW, Worker, join_streams_group, streams_heartbeat
 from kit.records import record_batch
-from kit.transactions import Producer
+from kit.transactions import Producer, stable
 from kit.waiting import until
 from security.setup import SETTINGS, TOPIC_DENIED, new_site, serving
 from suite import needs
@@ -118,6 +118,26 @@ def test_deleted_and_aborted_records_are_skipped(args: Namespace) -> None:
             assert producer.send("job") == 0 and not worker.take(wait_ms=50)
             assert producer.end(commits) == 0
         assert worker.take() == [(12, 12, 1)]
+
+
+def test_a_pass_of_compaction_reveals_no_aborted_record(args: Namespace) -> None:
+    with queue(args) as broker:
+        command(broker, "topic", "create", "table", "-p", 1, "--config", "cleanup.policy=compact")
+        command(broker, *CONFIG, "share.isolation.level=read_committed")
+        producer = Producer(broker.address, "table", "table", is_v2=True)
+        assert producer.init() == 0
+        for value, commits in (("first", True), ("aborted", False), ("last", True)):
+            assert producer.send(value) == producer.end(commits) == 0
+        until(lambda: stable(broker.address, "table")[0] == 6, "the last marker")
+
+        # After a restart the queue reads all three from the file, and briefly keeps them.
+        broker.stop()
+        broker.start_again()
+        worker = Worker(broker.connect(), "table")
+        assert worker.take(1) == [(0, 0, 1)]
+
+        command(broker, "topic", "compact", "table")
+        assert worker.take(1) == [(4, 4, 1)]
 
 
 def test_the_commands_work_off_and_reset_a_compacted_topic(args: Namespace) -> None:

@@ -25,6 +25,7 @@ from kit.checks import running
 from kit.cluster import Cluster
 from kit.encoding import string
 from kit.highwater import Highwater, refused_start
+from kit.messages import call, errors
 from kit.mirrors import Mirror
 from kit.protocol import Api, Error
 from kit.records import record_batch
@@ -377,6 +378,21 @@ def a_node_of_a_cluster(args, scratch):
     for path in ("cluster.toml", "spare/cluster.toml"):
         (cluster.data_dirs[0] / path).unlink()
     refused_start(args.binary, cluster.data_dirs[0], "cluster.toml", "another node")
+
+
+def test_a_compacted_topic_raises_the_format_before_its_first_pass(args, directory):
+    def is_known_to_all():
+        topics = [{"name": "users"}]
+        return not any(errors(call(cluster[it].connect(), "Metadata", 12, topics=topics))
+                       for it in cluster.nodes)
+
+    with Cluster(args.binary, directory, sets=SETS) as cluster:
+        procedures.command(cluster, "topic", "create", "users", "--config=cleanup.policy=compact")
+        until(is_known_to_all, "every node knows the topic")
+        cluster.stop()
+
+    for data_dir in cluster.data_dirs:
+        assert read_directory(data_dir, document()).superblock["format_version"] == 3, data_dir
 
 
 @pytest.mark.usefixtures("args")
