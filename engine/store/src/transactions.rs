@@ -21,6 +21,8 @@ use crate::producer_memory::Footprint;
 /// Entries in the B-trees of [`Transactions`].
 const OPEN_BYTES: usize = 128;
 const COORDINATOR_EPOCH_BYTES: usize = 32;
+/// The coordinator epoch of a producer without a marker.
+const NO_MARKER: i32 = -1;
 
 /// A transaction without a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -97,7 +99,7 @@ pub(crate) struct Transactions {
     aborted: VecDeque<AbortedRange>,
     /// The ranges before those, while recovery collects them.
     omitted: Option<Omitted>,
-    /// Of the last marker of each producer.
+    /// Of the last marker of each producer. A producer has an entry from its first transactional batch on.
     coordinator_epochs: BTreeMap<i64, i32>,
     /// In the order of the log.
     pending: VecDeque<Event>,
@@ -110,6 +112,10 @@ impl Transactions {
             .into_iter()
             .map(|it| (it.producer_id, it))
             .collect();
+        let unmarked = open.keys().map(|id| (*id, NO_MARKER));
+        let mut coordinator_epochs = BTreeMap::from_iter(unmarked);
+        coordinator_epochs.extend(image.coordinator_epochs);
+
         Transactions {
             oldest: open
                 .values()
@@ -118,7 +124,7 @@ impl Transactions {
             open,
             aborted: image.aborted.into(),
             omitted,
-            coordinator_epochs: BTreeMap::from_iter(image.coordinator_epochs),
+            coordinator_epochs,
             pending: VecDeque::new(),
         }
     }
@@ -139,6 +145,8 @@ impl Transactions {
             pending: self.pending.clone(),
         };
         all.apply_before(Offset(i64::MAX));
+        all.coordinator_epochs
+            .retain(|_, epoch| *epoch != NO_MARKER);
         if mutant("T04") {
             all.aborted.clear();
         }
@@ -188,10 +196,12 @@ impl Transactions {
         }
     }
 
+    /// A producer always counts with an open transaction, because the node admits and charges it only at
+    /// its first batch. Later growth would escape the limit and take the reserve of other parties.
     pub fn footprint(&self) -> Footprint {
+        let producers = self.coordinator_epochs.len().max(self.open.len());
         Footprint {
-            producers: self.open.len() * OPEN_BYTES
-                + self.coordinator_epochs.len() * COORDINATOR_EPOCH_BYTES,
+            producers: producers * (OPEN_BYTES + COORDINATOR_EPOCH_BYTES),
             aborted: self.aborted.len() * size_of::<AbortedRange>() * 5 / 4,
         }
     }
@@ -205,6 +215,12 @@ impl Transactions {
     }
 
     pub fn note(&mut self, event: Event) {
+        if !mutant("M14") {
+            self.coordinator_epochs
+                .entry(event.producer.id)
+                .or_insert(NO_MARKER);
+        }
+
         if let Err(at) = self
             .pending
             .binary_search_by_key(&event.offset, |it| it.offset)
@@ -230,7 +246,10 @@ impl Transactions {
                 epoch,
             } = event.producer;
             if let Some(marker) = event.marker {
-                let known = self.coordinator_epochs.entry(producer_id).or_insert(-1);
+                let known = self
+                    .coordinator_epochs
+                    .entry(producer_id)
+                    .or_insert(NO_MARKER);
                 *known = marker.coordinator_epoch.max(*known);
                 self.end(producer_id, marker.outcome, event.offset);
             } else {
@@ -315,7 +334,7 @@ impl Transactions {
         }
     }
 
-    /// Of the producer's last marker in the log; -1 without one.
+    /// Of the producer's last marker in the log.
     fn coordinator_epoch(&self, producer_id: i64) -> i32 {
         let markers = self
             .pending
@@ -326,7 +345,7 @@ impl Transactions {
             .map(|it| it.coordinator_epoch)
             .chain(self.coordinator_epochs.get(&producer_id).copied())
             .max()
-            .unwrap_or(-1)
+            .unwrap_or(NO_MARKER)
     }
 
     /// The first batch whose outcome is not known.

@@ -144,6 +144,28 @@ fn new_producers_wait_while_all_others_may_still_retry() {
 }
 
 #[test]
+fn a_transactional_producer_takes_all_its_memory_with_its_first_batch() {
+    let mut world = World::new(limited());
+    let log = world.create(partition(0));
+    begin(&mut world, log, 1).unwrap();
+    let each = used(&world);
+
+    abort_one(&mut world, log).unwrap();
+    (1..=10).for_each(|producer| begin(&mut world, log, producer).unwrap());
+    assert_eq!(used(&world), 10 * each, "before the batches are committed");
+
+    world.settle();
+    begin(&mut world, log, 1).unwrap();
+    assert_eq!(used(&world), 10 * each, "with ten open transactions");
+
+    world.shutdown();
+    let image = world.restart(limited(), Keep::Nothing);
+    let (log, _) = world.recover(&image, partition(0)).unwrap();
+    begin(&mut world, log, 11).unwrap();
+    assert_eq!(used(&world), 11 * each, "after a restart");
+}
+
+#[test]
 fn a_core_keeps_its_few_active_producers_while_another_fills_the_limit() {
     let mut config = limited();
     config.producer_bytes.cores = 2;
