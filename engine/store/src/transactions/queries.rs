@@ -112,7 +112,7 @@ impl Store {
             .map_or(0, |it| it.aborted.len())
     }
 
-    /// Whether the log remembers a transaction, or a producer that has ended one in it.
+    /// Whether the log remembers a transaction, or a producer that has begun or ended one in it.
     #[must_use]
     pub fn has_transactions(&self, log: LogId) -> bool {
         self.logs[log]
