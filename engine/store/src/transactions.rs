@@ -145,8 +145,6 @@ impl Transactions {
             pending: self.pending.clone(),
         };
         all.apply_before(Offset(i64::MAX));
-        all.coordinator_epochs
-            .retain(|_, epoch| *epoch != NO_MARKER);
         if mutant("T04") {
             all.aborted.clear();
         }

@@ -65,18 +65,22 @@ fn begin(world: &mut World, log: LogId, producer: i64) -> Result<(), AppendError
 
 fn abort_one(world: &mut World, log: LogId) -> Result<(), AppendError> {
     begin(world, log, 1)?;
+    append_marker(world, log, 1, 0);
+    world.settle();
+    Ok(())
+}
+
+fn append_marker(world: &mut World, log: LogId, producer: i64, coordinator_epoch: i32) {
     let marker = Marker {
-        producer: ProducerEpoch::new(1, 0),
+        producer: ProducerEpoch::new(producer, 0),
         outcome: Outcome::Abort,
-        coordinator_epoch: 0,
+        coordinator_epoch,
     };
     let (header, bytes) = marker.encode(1000);
     world
         .store
         .append(log, world.now, &header, &bytes, None)
         .expect("no limit rejects a marker");
-    world.settle();
-    Ok(())
 }
 
 fn aborted(world: &World, log: LogId) -> Vec<i64> {
@@ -163,6 +167,21 @@ fn a_transactional_producer_takes_all_its_memory_with_its_first_batch() {
     let (log, _) = world.recover(&image, partition(0)).unwrap();
     begin(&mut world, log, 11).unwrap();
     assert_eq!(used(&world), 11 * each, "after a restart");
+}
+
+#[test]
+fn a_snapshot_keeps_a_producer_whose_marker_has_no_coordinator_epoch() {
+    let mut world = World::new(limited());
+    let log = world.create(partition(0));
+    begin(&mut world, log, 1).unwrap();
+    append_marker(&mut world, log, 1, -1);
+    world.settle();
+    let before = used(&world);
+
+    world.shutdown();
+    let image = world.restart(limited(), Keep::Nothing);
+    world.recover(&image, partition(0)).unwrap();
+    assert_eq!(used(&world), before);
 }
 
 #[test]
