@@ -370,6 +370,8 @@ impl Store {
             // Retention has taken the segment meanwhile.
             return Err(DiskError::NotFound);
         }
+        self.count_producers(repair.log);
+
         let event = self.stable_end_event(repair.log, stable);
         self.outbox.events.extend(event);
         Ok(self.finalize_repaired(repair))
