@@ -19,7 +19,7 @@ HOLDING: dict[str, list[Behaviour]] = {
     "AddPartitionsToTxn": [creating.open_transactional_ids, creating.wide_transactions],
     "AlterShareGroupOffsets": [creating.groups_of_every_protocol],
     "ConsumerGroupHeartbeat": [creating.groups_of_every_protocol, creating.members],
-    "EndTxn": [creating.aborted_transactions],
+    "EndTxn": [creating.aborted_transactions, creating.aborts_of_rejected_transactions],
     "Fetch": [
         stalling.frozen_consumers, stalling.paused_replays, parking.responses_behind_fetches,
         parking.tiered_records_behind_fetches, parking.fetches_that_never_have_enough,

@@ -291,6 +291,29 @@ def producers_in_open_transactions(stage: Stage) -> Iterator[str]:
     return fill_memory(stage, "producer_memory_bytes", 700, script)
 
 
+@scenario("producer_bytes", sets=[f"producer_memory_bytes={STATE_BYTES}"])
+def aborts_of_rejected_transactions(stage: Stage) -> Iterator[str]:
+    """Each abort adds its producer to all partitions, and then the producer tries again."""
+    count, started = 700, {}
+
+    def write(name: str) -> Steps:
+        started[name] = Producer((yield requests.init_producer(name)), name)
+        yield started[name].add(EVENTS, EVERY_PARTITION)
+        yield started[name].write(EVENTS, EVERY_PARTITION)
+
+    def abort_and_retry(name: str) -> Steps:
+        yield started[name].add(EVENTS, EVERY_PARTITION)
+        if name not in admitted:
+            started[name].sequence = 0
+            yield started[name].end(commits=False)
+            yield started[name].add(EVENTS, EVERY_PARTITION)
+            yield started[name].write(EVENTS, EVERY_PARTITION)
+
+    admitted = set(create(stage, count, write).names)
+    assert 0 < len(admitted) < count / 2, f"{len(admitted)} of {count} were admitted"
+    return fill_memory(stage, "producer_memory_bytes", count, abort_and_retry)
+
+
 @scenario("transactional_ids", sets=FEW_IDS)
 def idle_transactional_ids(stage: Stage) -> Iterator[str]:
     def script(name: str) -> Steps:

@@ -14,11 +14,11 @@ use highwater_base::{BatchHeader, Epoch, Now, Offset, Timestamp};
 use crate::index::IndexEntry;
 use crate::journal::SMALL_BATCH_BYTES_MAX;
 use crate::log::{LogEnd, LogId};
-use crate::producer_state::{ProducerVerdict, UnknownProducers};
+use crate::producer_state::{Arrival, ProducerVerdict, UnknownProducers};
 use crate::segment::{HEADER_BLOCK_BYTES, SEGMENT_BYTES_LIMIT, Stage, block_floor};
 use crate::shutdown::Shutdown;
 use crate::store::Store;
-use crate::transactions::Event;
+use crate::transactions::{Event, Transactions};
 
 /// The largest buffer of the tail cache holds such a batch with the blocks around it.
 const BATCH_BYTES_MAX: u64 = 511 << 20;
@@ -225,7 +225,8 @@ impl Store {
         }
         if stored.is_idempotent() {
             let producers = state.producers.get_or_insert_default();
-            let mut has_grown = producers.note(stored, base_offset, now.wall_ms);
+            let arrival = producers.note(stored, base_offset, now.wall_ms);
+            let mut has_grown = arrival != Arrival::Known;
             if stored.is_transactional()
                 && let Some(event) = Event::of(
                     stored,
@@ -238,7 +239,7 @@ impl Store {
                 has_grown = true;
             }
             if has_grown {
-                self.count_producers(log);
+                self.count_arrival(log, stored.producer_id, arrival);
             }
         }
         self.group_commit.dirty.push(log);
@@ -275,6 +276,26 @@ impl Store {
         Ok(())
     }
 
+    /// Whether a batch may join its producer's open transaction, or begin one.
+    #[inline(always)]
+    fn judge_transaction(
+        &self,
+        log: LogId,
+        header: &BatchHeader,
+        transactions: &Transactions,
+    ) -> Result<(), AppendError> {
+        match transactions.open_epoch(header.producer_id) {
+            _ if header.is_control() => Ok(()),
+            Some(open) if open != header.producer_epoch || !header.is_transactional() => {
+                Err(AppendError::OpenTransaction(open))
+            }
+            None if header.is_transactional() && !self.admits_transaction(log, transactions) => {
+                Err(AppendError::TooManyTransactions)
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
     #[inline(always)]
     fn judge_producer(
         &self,
@@ -296,18 +317,7 @@ impl Store {
         if let Some(transactions) = producers.and_then(|it| it.transactions.as_ref())
             && matches!(verdict, ProducerVerdict::Fresh | ProducerVerdict::Unknown)
         {
-            match transactions.open_epoch(header.producer_id) {
-                _ if header.is_control() => {}
-                Some(open) if open != header.producer_epoch || !header.is_transactional() => {
-                    return Err(AppendError::OpenTransaction(open));
-                }
-                None if header.is_transactional()
-                    && !self.admits_transaction(log, transactions) =>
-                {
-                    return Err(AppendError::TooManyTransactions);
-                }
-                Some(_) | None => {}
-            }
+            self.judge_transaction(log, header, transactions)?;
         }
         match verdict {
             // No limit rejects a marker.
@@ -321,6 +331,11 @@ impl Store {
                 }
                 _ => Ok(None),
             },
+            ProducerVerdict::Fresh
+                if header.base_sequence == 0 && self.rejects_first_batch(log, header) =>
+            {
+                Err(AppendError::TooManyProducers)
+            }
             ProducerVerdict::Fresh => Ok(None),
             ProducerVerdict::Duplicate {
                 base_offset,

@@ -8,6 +8,8 @@
 //! A party pays for what its batches add to a table. A table does not know whose producers it forgets, so
 //! the parties of a partition share a refund in proportion.
 
+mod marker_only;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
@@ -19,6 +21,8 @@ use highwater_base::{BatchHeader, Now, Timestamp};
 use crate::log::{Log, LogId};
 use crate::store::{Store, StoreConfig, StoreEvent};
 use crate::transactions::Transactions;
+
+use marker_only::MarkerOnly;
 
 /// A producer that wrote this recently may still retry: clients wait 30 to 60 s for a response.
 const RETRY_WINDOW_MS: i64 = 60_000;
@@ -40,6 +44,14 @@ pub(crate) struct Footprint {
     pub aborted: usize,
 }
 
+/// What the parties of a log get back when its table shrinks.
+#[derive(Clone, Copy, Debug)]
+enum Refund {
+    InProportion,
+    /// Only what they have paid beyond the table's size. The table has lost what nobody had paid for.
+    BeyondTable,
+}
+
 /// The memory of one core's producer state.
 #[derive(Debug)]
 pub struct ProducerMemory {
@@ -51,6 +63,7 @@ pub struct ProducerMemory {
     counted: Vec<Footprint>,
     /// One for each party that has added to the table of a log.
     charges: BTreeMap<LogId, Vec<Charge>>,
+    marker_only: MarkerOnly,
     /// During [`Store::with_producer_reserve`].
     is_reserve_open: bool,
     eviction: Option<Eviction>,
@@ -73,6 +86,7 @@ impl ProducerMemory {
             evicted: 0,
             counted: Vec::new(),
             charges: BTreeMap::new(),
+            marker_only: MarkerOnly::new(&config.producer_bytes),
             is_reserve_open: false,
             eviction: None,
             check_at_ns: 0,
@@ -86,14 +100,21 @@ impl ProducerMemory {
         self.check_at_ns
     }
 
-    pub(crate) fn count(&mut self, log: LogId, new: Footprint) {
+    /// Grows during an append by what the party of the batch has to pay.
+    #[must_use]
+    #[inline]
+    pub fn payable_bytes(&self) -> usize {
+        self.producers.own() + self.marker_only.adopted_bytes
+    }
+
+    fn count(&mut self, log: LogId, new: Footprint, refund: Refund) {
         let old = std::mem::replace(crate::log_table::entry(&mut self.counted, log), new);
         self.producers
             .set(self.producers.own() + new.producers - old.producers);
         self.aborted
             .set(self.aborted.own() + new.aborted - old.aborted);
         if new.producers < old.producers {
-            self.refund(log, old.producers, new.producers);
+            self.refund(log, refund, old.producers, new.producers);
         }
 
         let is_urgent = new.producers > old.producers && self.is_overfull();
@@ -102,12 +123,17 @@ impl ProducerMemory {
         }
     }
 
-    fn refund(&mut self, log: LogId, old_bytes: usize, new_bytes: usize) {
+    fn refund(&mut self, log: LogId, refund: Refund, old_bytes: usize, new_bytes: usize) {
         let Some(charges) = self.charges.get_mut(&log) else {
             return;
         };
+        let whole_bytes = match refund {
+            Refund::InProportion => old_bytes,
+            Refund::BeyondTable => new_bytes.max(charges.iter().map(Charge::amount).sum()),
+        };
+
         charges.retain_mut(|charge| {
-            charge.set(charge.amount() * new_bytes / old_bytes);
+            charge.set(charge.amount() * new_bytes / whole_bytes.max(1));
             charge.amount() > 0
         });
         if charges.is_empty() {
@@ -165,9 +191,13 @@ impl Store {
 
     /// Updates the allowances after the producer state of a log has grown or shrunk.
     pub(crate) fn count_producers(&mut self, log: LogId) {
+        self.count_producers_with(log, Refund::InProportion);
+    }
+
+    fn count_producers_with(&mut self, log: LogId, refund: Refund) {
         let table = self.logs.live(log).and_then(|it| it.producers.as_ref());
         let footprint = table.map(|it| it.footprint()).unwrap_or_default();
-        self.producer_memory.count(log, footprint);
+        self.producer_memory.count(log, footprint, refund);
     }
 
     /// Whether another transaction may begin in a log.
@@ -222,6 +252,7 @@ impl Store {
     /// Adds a log, whose snapshot and replay bring back producers that were evicted before the restart.
     pub(crate) fn add_recovered_log(&mut self, now: Now, log: Log) -> LogId {
         let id = self.add_log(log);
+        self.limit_recovered_marker_only(id);
         if self.producer_memory.is_overfull() && !mutant("M04") {
             self.evict_producers(now, usize::MAX);
         }

@@ -25,6 +25,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::record_batch::ATTRIBUTE_CONTROL;
 use highwater_base::{BatchHeader, Offset, Timestamp};
 
+pub(crate) use eviction::PRODUCER_BYTES;
 pub(crate) use pages::Pages;
 use pages::ProducerMap;
 pub(crate) use saved::Saved;
@@ -124,6 +125,16 @@ pub enum UnknownProducers {
     StartAtZero,
     /// The caller knows that the producer has no earlier batch pending.
     StartAnywhere,
+}
+
+/// What a batch has made of its producer in a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Arrival {
+    Known,
+    Added,
+    AddedByMarker,
+    /// The table had the producer without a batch, usually from a marker.
+    FirstBatch,
 }
 
 /// All producers of one partition.
@@ -262,8 +273,13 @@ impl ProducerTable {
     }
 
     /// Notes a batch that was appended at `base_offset`, or was found in the log: `header` has the
-    /// timestamp that the log has. Returns whether the producer is new.
-    pub fn note(&mut self, header: &BatchHeader, base_offset: Offset, now_ms: Timestamp) -> bool {
+    /// timestamp that the log has.
+    pub fn note(
+        &mut self,
+        header: &BatchHeader,
+        base_offset: Offset,
+        now_ms: Timestamp,
+    ) -> Arrival {
         let may_be_taken_back = base_offset >= self.committed;
         let (producer, before) = match self.producers.get_mut(&header.producer_id) {
             Some(producer) => {
@@ -302,7 +318,13 @@ impl ProducerTable {
         if let Some(batch) = ProducerBatch::of(header, base_offset) {
             producer.push(batch);
         }
-        before.is_none()
+
+        match before {
+            Some(before) if before.count == 0 && producer.count > 0 => Arrival::FirstBatch,
+            Some(_) => Arrival::Known,
+            None if header.is_control() => Arrival::AddedByMarker,
+            None => Arrival::Added,
+        }
     }
 
     /// Notes a transactional batch, beside [`ProducerTable::note`].
@@ -420,6 +442,9 @@ impl ProducerTable {
     }
 
     fn forget_first_to_go(&mut self) -> Vec<Producer> {
+        // What the previous call left. A truncation may still bring back the producers of this one.
+        self.drop_epochs_of_removed();
+
         let gone = self.first_to_go().into_iter();
         gone.filter_map(|(_, producer_id)| self.producers.remove(&producer_id))
             .collect()

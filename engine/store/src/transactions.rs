@@ -21,6 +21,8 @@ use crate::producer_memory::Footprint;
 /// Entries in the B-trees of [`Transactions`].
 const OPEN_BYTES: usize = 128;
 const COORDINATOR_EPOCH_BYTES: usize = 32;
+/// What a producer counts with in addition, from its first transactional batch on.
+pub(crate) const TRANSACTIONAL_BYTES: usize = OPEN_BYTES + COORDINATOR_EPOCH_BYTES;
 /// The coordinator epoch of a producer without a marker.
 const NO_MARKER: i32 = -1;
 
@@ -199,7 +201,7 @@ impl Transactions {
     pub fn footprint(&self) -> Footprint {
         let producers = self.coordinator_epochs.len().max(self.open.len());
         Footprint {
-            producers: producers * (OPEN_BYTES + COORDINATOR_EPOCH_BYTES),
+            producers: producers * TRANSACTIONAL_BYTES,
             aborted: self.aborted.len() * size_of::<AbortedRange>() * 5 / 4,
         }
     }
@@ -213,7 +215,7 @@ impl Transactions {
     }
 
     pub fn note(&mut self, event: Event) {
-        if !mutant("M14") {
+        if event.marker.is_some() || !mutant("M14") {
             self.coordinator_epochs
                 .entry(event.producer.id)
                 .or_insert(NO_MARKER);
@@ -244,11 +246,10 @@ impl Transactions {
                 epoch,
             } = event.producer;
             if let Some(marker) = event.marker {
-                let known = self
-                    .coordinator_epochs
-                    .entry(producer_id)
-                    .or_insert(NO_MARKER);
-                *known = marker.coordinator_epoch.max(*known);
+                // The table may have evicted the producer while its marker was pending.
+                if let Some(known) = self.coordinator_epochs.get_mut(&producer_id) {
+                    *known = marker.coordinator_epoch.max(*known);
+                }
                 self.end(producer_id, marker.outcome, event.offset);
             } else {
                 self.open.entry(producer_id).or_insert_with(|| {
@@ -301,6 +302,10 @@ impl Transactions {
         if self.aborted.capacity() > len + len / 4 {
             self.aborted.shrink_to(len + len / 8);
         }
+    }
+
+    pub fn forget_producer(&mut self, producer_id: i64) {
+        self.coordinator_epochs.remove(&producer_id);
     }
 
     pub fn retain_producers(&mut self, is_known: impl Fn(i64) -> bool) {

@@ -7,7 +7,7 @@ use super::{Producer, ProducerTable, has_open};
 use crate::producer_memory::Footprint;
 
 /// A producer, its share of a page, and its slots in a map that is at least a quarter full.
-const PRODUCER_BYTES: usize = size_of::<Producer>() + 16 + 64;
+pub(crate) const PRODUCER_BYTES: usize = size_of::<Producer>() + 16 + 64;
 /// One call evicts up to one in so many producers, which pays for examining all of them.
 const EVICTED_ONE_IN: usize = 16;
 /// So many of the last writers of a recovered log count as used at the recovery. The replay only knows the
@@ -96,12 +96,48 @@ impl ProducerTable {
         next_ms
     }
 
+    /// Whether the table knows the producer, but no batch of it that has a sequence.
+    pub(crate) fn lacks_batches_of(&self, producer_id: i64) -> bool {
+        let producer = self.producers.get(&producer_id);
+        producer.is_some_and(|it| it.count == 0)
+    }
+
+    fn is_marker_only(&self, producer: &Producer) -> bool {
+        let lacks_batches = producer.count == 0 || mutant("M17");
+        lacks_batches
+            && producer.producer_id >= 0
+            && !has_open(self.transactions.as_deref(), producer)
+    }
+
+    /// The producers of which the table knows only what their markers say, the longest idle first.
+    pub(crate) fn marker_only(&self) -> Vec<i64> {
+        let producers = self.producers.values().filter(|it| self.is_marker_only(it));
+        let mut idle = Vec::from_iter(producers.map(|it| (it.last_used_ms, it.producer_id)));
+        idle.sort_unstable();
+        Vec::from_iter(idle.into_iter().map(|(_, producer_id)| producer_id))
+    }
+
+    pub(crate) fn forget_if_marker_only(&mut self, producer_id: i64) {
+        let producer = self.producers.get(&producer_id);
+        if producer.is_some_and(|it| self.is_marker_only(it)) {
+            self.producers.remove(&producer_id);
+            self.producers.shrink();
+            if let Some(transactions) = &mut self.transactions {
+                transactions.forget_producer(producer_id);
+            }
+        }
+    }
+
     /// Frees what removed producers have left.
     pub(super) fn release_memory(&mut self) {
+        self.drop_epochs_of_removed();
+        self.producers.shrink();
+        self.undo.shrink();
+    }
+
+    pub(super) fn drop_epochs_of_removed(&mut self) {
         if let Some(transactions) = &mut self.transactions {
             transactions.retain_producers(|id| self.producers.contains_key(&id));
         }
-        self.producers.shrink();
-        self.undo.shrink();
     }
 }

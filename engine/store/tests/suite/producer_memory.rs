@@ -1,15 +1,16 @@
 //! Producer state stays within its memory, and snapshots do not repeat aborted ranges.
 
-use highwater_base::account::{Accounts, Party, Resource};
+use highwater_base::account::{Account, Accounts, Party, Resource};
 use highwater_base::allowance::{Allowance, NodeLimit};
 use highwater_base::crc::crc32c;
 use highwater_base::disk::BootDisk;
+use highwater_base::limits::PRODUCERS_PER_PARTITION_MAX;
 use highwater_base::record_batch::patch_offset_and_epoch;
 use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
 use highwater_base::{BatchHeader, Epoch, Offset};
 use highwater_store::log_file::LogFile;
 use highwater_store::{
-    AppendError, LogConfig, LogId, PartitionSpec, Quorum, StoreConfig, StoreEvent,
+    AppendError, Appended, LogConfig, LogId, PartitionSpec, Quorum, Store, StoreConfig, StoreEvent,
 };
 
 use crate::support::disk::Keep;
@@ -185,6 +186,201 @@ fn a_snapshot_keeps_a_producer_whose_marker_has_no_coordinator_epoch() {
 }
 
 #[test]
+fn a_full_table_does_not_keep_counting_the_producers_that_it_forgot() {
+    let mut world = World::new(StoreConfig {
+        producer_bytes: NodeLimit::of_one_core(1 << 30),
+        ..test_config()
+    });
+    let log = world.create(spec(0, LogConfig::default()));
+    append_marker(&mut world, log, 0, 0);
+    let each = used(&world);
+
+    for producer in 1..3 * PRODUCERS_PER_PARTITION_MAX as i64 {
+        append_marker(&mut world, log, producer, 0);
+        if producer % 100 == 0 {
+            world.settle();
+        }
+    }
+    assert!(used(&world) <= PRODUCERS_PER_PARTITION_MAX * each * 102 / 100);
+}
+
+/// A log whose open transactions have filled the limit up to its reserve, and how many those are.
+fn filled_with_open_transactions() -> (World, LogId, i64) {
+    let mut world = World::new(limited());
+    let log = world.create(partition(0));
+    let open = (0..1000).find(|producer| {
+        world.settle();
+        begin(&mut world, log, *producer).is_err()
+    });
+    (world, log, open.expect("the limit rejects one"))
+}
+
+/// Starts an idempotent producer for a party, as the broker does.
+fn start_as(
+    world: &mut World,
+    log: LogId,
+    party: &Account,
+    producer: i64,
+) -> Result<Appended, AppendError> {
+    let payable = |world: &World| world.store.producer_memory().payable_bytes();
+    let (bytes, before, now) = (first_batch(producer).bytes(), payable(world), world.now);
+    let header = BatchHeader::parse(&bytes).unwrap();
+
+    let append = |store: &mut Store| store.append(log, now, &header, &bytes, None);
+    let result = world.store.with_producer_reserve(Some(party), append);
+    world
+        .store
+        .charge_producers(log, party, payable(world) - before);
+    world.settle();
+    result
+}
+
+fn party(name: &str) -> Account {
+    Accounts::of_one_core().of(Party::Principal(name.into()))
+}
+
+#[test]
+fn markers_of_unknown_producers_leave_half_of_the_reserve() {
+    let (mut world, ..) = filled_with_open_transactions();
+    let logs = Vec::from_iter((1..=20).map(|index| world.create(partition(index))));
+    let other = party("other");
+    start_as(&mut world, logs[0], &other, 5000).unwrap();
+
+    for producer in 1000..2000 {
+        append_marker(&mut world, logs[producer as usize % 20], producer, 7);
+        // Markers that are still pending give way too.
+        if producer % 50 == 0 {
+            world.settle();
+            world.pass_ms(100);
+        }
+        assert!(used(&world) <= LIMIT * 96 / 100, "after {producer}");
+    }
+
+    assert!(
+        start_as(&mut world, logs[0], &other, 5000)
+            .unwrap()
+            .duplicate
+    );
+    start_as(&mut world, logs[0], &other, 5001).expect("the reserve has room");
+    let epochs = [1000, 1998, 1999].map(|producer| {
+        let log = logs[producer as usize % 20];
+        world.store.producer_status(log, producer).coordinator_epoch
+    });
+    assert_eq!(epochs, [-1, 7, 7]);
+}
+
+#[test]
+fn replayed_markers_evict_no_producer_that_may_retry() {
+    let mut world = World::new(limited());
+    let logs = [0, 1].map(|index| world.create(spec(index, LogConfig::default())));
+    for producer in 0..150 {
+        world.append(logs[0], &first_batch(producer)).unwrap();
+    }
+    for producer in 1000..2000 {
+        append_marker(&mut world, logs[1], producer, 0);
+        world.settle();
+    }
+    let before = used(&world);
+
+    let image = world.restart(limited(), Keep::Nothing);
+    let logs = [0, 1].map(|index| {
+        world
+            .recover(&image, spec(index, LogConfig::default()))
+            .unwrap()
+            .0
+    });
+    assert_eq!(used(&world), before);
+    for producer in 0..150 {
+        assert!(
+            world
+                .append(logs[0], &first_batch(producer))
+                .unwrap()
+                .duplicate
+        );
+    }
+
+    append_marker(&mut world, logs[1], 2000, 0);
+    assert_eq!(used(&world), before, "a recovered one has made room");
+}
+
+#[test]
+fn no_marker_is_forgotten_while_half_of_the_limit_is_free() {
+    let mut world = World::new(limited());
+    let log = world.create(partition(0));
+    for producer in 0..70 {
+        append_marker(&mut world, log, producer, 7);
+    }
+    world.settle();
+    assert_eq!(world.store.describe_producers(log).len(), 70);
+}
+
+#[test]
+fn markers_that_make_room_refund_nothing() {
+    let mut world = World::new(limited());
+    let (log, careless) = (world.create(partition(0)), party("careless"));
+    for producer in 0..150 {
+        start_as(&mut world, log, &careless, producer).unwrap();
+    }
+    let held = careless.held(Resource::ProducerBytes);
+
+    let other = world.create(partition(1));
+    for producer in 1000..1200 {
+        append_marker(&mut world, [log, other][producer as usize % 2], producer, 0);
+        world.settle();
+    }
+    assert_eq!(careless.held(Resource::ProducerBytes), held);
+}
+
+#[test]
+fn a_marker_evicts_no_producer_that_has_written_since_its_own() {
+    let mut world = World::new(limited());
+    let log = world.create(partition(0));
+    for producer in 100..250 {
+        world.append(log, &first_batch(producer)).unwrap();
+    }
+    append_marker(&mut world, log, 1, 0);
+    abort_one(&mut world, log).unwrap();
+
+    for producer in 1000..2000 {
+        append_marker(&mut world, log, producer, 0);
+        world.settle();
+    }
+    assert_eq!(world.store.producer_status(log, 1000).epoch, -1);
+    assert_eq!(world.store.producer_status(log, 1).epoch, 0);
+}
+
+#[test]
+fn an_abort_does_not_admit_a_rejected_producer() {
+    let (mut world, log, rejected) = filled_with_open_transactions();
+    append_marker(&mut world, log, rejected, 0);
+    world.settle();
+    let retry = begin(&mut world, log, rejected);
+    assert_eq!(retry, Err(AppendError::TooManyProducers));
+
+    append_marker(&mut world, log, 0, 0);
+    begin(&mut world, log, 0).expect("an admitted producer goes on");
+}
+
+#[test]
+fn the_first_batch_after_a_marker_costs_as_much_as_that_of_a_new_producer() {
+    let mut world = World::new(limited());
+    let log = world.create(partition(0));
+    let mut cost_of_batch = |has_marker: bool, producer| {
+        if has_marker {
+            append_marker(&mut world, log, producer, 0);
+        }
+        let before = world.store.producer_memory().payable_bytes();
+        begin(&mut world, log, producer).unwrap();
+        world.store.producer_memory().payable_bytes() - before
+    };
+
+    let of_new = cost_of_batch(false, 1);
+    assert!(of_new > 0);
+    assert_eq!(cost_of_batch(true, 2), of_new);
+    assert_eq!(cost_of_batch(true, 2), 0, "its second batch");
+}
+
+#[test]
 fn a_core_keeps_its_few_active_producers_while_another_fills_the_limit() {
     let mut config = limited();
     config.producer_bytes.cores = 2;
@@ -304,18 +500,7 @@ fn the_largest_party_leaves_the_reserve_to_others_and_is_evicted_first() {
     });
     let logs = [0, 1].map(|index| world.create(partition(index)));
     let start = |world: &mut World, party: usize, producer| {
-        let (bytes, before, now) = (first_batch(producer).bytes(), used(world), world.now);
-        let (header, log) = (BatchHeader::parse(&bytes).unwrap(), logs[party]);
-        let result = world
-            .store
-            .with_producer_reserve(Some(&parties[party]), |store| {
-                store.append(log, now, &header, &bytes, None)
-            });
-        world
-            .store
-            .charge_producers(log, &parties[party], used(world) - before);
-        world.settle();
-        result.map(drop)
+        start_as(world, logs[party], &parties[party], producer)
     };
 
     start(&mut world, 0, 0).unwrap();

@@ -18,7 +18,7 @@ impl Produces {
         place: &Place<'_>,
         append: impl Fn(&mut Store) -> Result<Appended, AppendError>,
     ) -> Result<Appended, AppendError> {
-        let bytes = |core: &Core| core.store.producer_memory().producers.own();
+        let bytes = |core: &Core| core.store.producer_memory().payable_bytes();
         let before = bytes(core);
 
         let mut result = append(&mut core.store);

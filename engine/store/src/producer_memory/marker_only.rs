@@ -1,0 +1,103 @@
+//! Limits the producers that logs know only by markers.
+//!
+//! A transaction sends its marker to every partition that it has added, also where it wrote nothing or
+//! where the node rejected its batch. The log remembers such a producer for the epochs in the marker.
+//!
+//! No limit can reject a marker and no party pays for it. So each core lists a fixed number of the latest
+//! such producers. While half of the node's limit is in use, a log forgets those that leave the list.
+//! One that sends a batch is admitted and charged like a new producer.
+
+use std::collections::VecDeque;
+
+use highwater_base::BatchHeader;
+use highwater_base::allowance::NodeLimit;
+use highwater_base::mutants::mutant;
+
+use super::Refund;
+use crate::log::LogId;
+use crate::producer_state::{Arrival, PRODUCER_BYTES};
+use crate::store::Store;
+use crate::transactions::TRANSACTIONAL_BYTES;
+
+/// This includes the entry in [`MarkerOnly`], which is smaller than the open transaction that it lacks.
+const BYTES_EACH: usize = PRODUCER_BYTES + TRANSACTIONAL_BYTES;
+/// The listed producers take the limit divided by this, which is half of its reserve.
+const SHARES: usize = 20;
+
+/// The last producers that markers have added to the logs of one core.
+#[derive(Debug)]
+pub(super) struct MarkerOnly {
+    /// Oldest first. A producer may have written since, or be gone.
+    added: VecDeque<(LogId, i64)>,
+    max: usize,
+    /// Of all such producers since startup that have sent a batch.
+    pub adopted_bytes: usize,
+}
+
+impl MarkerOnly {
+    pub fn new(limit: &NodeLimit) -> MarkerOnly {
+        MarkerOnly {
+            added: VecDeque::new(),
+            max: (limit.max / limit.cores / SHARES / BYTES_EACH).max(1),
+            adopted_bytes: 0,
+        }
+    }
+
+    /// Returns the oldest one if it has to make room.
+    fn push(&mut self, log: LogId, producer_id: i64) -> Option<(LogId, i64)> {
+        let is_full = self.added.len() >= self.max && !mutant("M15");
+        let oldest = self.added.pop_front_if(|_| is_full);
+        self.added.push_back((log, producer_id));
+        oldest
+    }
+}
+
+impl Store {
+    /// Updates the allowances after an append.
+    pub(crate) fn count_arrival(&mut self, log: LogId, producer_id: i64, arrival: Arrival) {
+        match arrival {
+            Arrival::AddedByMarker => {
+                let memory = &mut self.producer_memory;
+                let oldest = memory.marker_only.push(log, producer_id);
+                // Its epochs fence a replaced coordinator, so it stays while there is much room.
+                if memory.producers.used() > memory.producers.max() / 2 {
+                    self.forget_marker_only(oldest);
+                }
+                self.count_producers_with(log, Refund::BeyondTable);
+            }
+            Arrival::FirstBatch => {
+                self.producer_memory.marker_only.adopted_bytes += BYTES_EACH;
+                self.count_producers(log);
+            }
+            Arrival::Known | Arrival::Added => self.count_producers(log),
+        }
+    }
+
+    /// The replay of a log brings back the producers that had made room before the restart. They go
+    /// however much room there is, because the logs that follow may need it.
+    pub(super) fn limit_recovered_marker_only(&mut self, log: LogId) {
+        let table = self.logs[log].producers.as_ref();
+        for producer_id in table.map(|it| it.marker_only()).unwrap_or_default() {
+            let oldest = self.producer_memory.marker_only.push(log, producer_id);
+            self.forget_marker_only(oldest);
+        }
+    }
+
+    fn forget_marker_only(&mut self, oldest: Option<(LogId, i64)>) {
+        if let Some((log, producer_id)) = oldest
+            && let Some(table) = self.logs.live(log).and_then(|it| it.producers.as_mut())
+        {
+            table.forget_if_marker_only(producer_id);
+            self.count_producers_with(log, Refund::BeyondTable);
+        }
+    }
+
+    /// Whether the batch of a producer that a marker has added has to wait for memory. An abort would
+    /// otherwise admit the producer that the limit had rejected.
+    pub(crate) fn rejects_first_batch(&self, log: LogId, header: &BatchHeader) -> bool {
+        let table = self.logs[log].producers.as_ref();
+        self.rejects_new_producer(header)
+            && table.is_some_and(|it| it.lacks_batches_of(header.producer_id))
+            && !mutant("M16")
+    }
+}
