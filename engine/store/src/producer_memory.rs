@@ -42,14 +42,8 @@ const SMALL_SHARES: usize = 128;
 pub(crate) struct Footprint {
     pub producers: usize,
     pub aborted: usize,
-}
-
-/// What the parties of a log get back when its table shrinks.
-#[derive(Clone, Copy, Debug)]
-enum Refund {
-    InProportion,
-    /// Only what they have paid beyond the table's size. The table has lost what nobody had paid for.
-    BeyondTable,
+    /// How many producers the table has lost so far for which no party had paid.
+    pub unpaid_removals: usize,
 }
 
 /// The memory of one core's producer state.
@@ -107,14 +101,14 @@ impl ProducerMemory {
         self.producers.own() + self.marker_only.adopted_bytes
     }
 
-    fn count(&mut self, log: LogId, new: Footprint, refund: Refund) {
+    fn count(&mut self, log: LogId, new: Footprint) {
         let old = std::mem::replace(crate::log_table::entry(&mut self.counted, log), new);
         self.producers
             .set(self.producers.own() + new.producers - old.producers);
         self.aborted
             .set(self.aborted.own() + new.aborted - old.aborted);
         if new.producers < old.producers {
-            self.refund(log, refund, old.producers, new.producers);
+            self.refund(log, old, new);
         }
 
         let is_urgent = new.producers > old.producers && self.is_overfull();
@@ -123,17 +117,18 @@ impl ProducerMemory {
         }
     }
 
-    fn refund(&mut self, log: LogId, refund: Refund, old_bytes: usize, new_bytes: usize) {
+    /// The parties get their part of what a table has lost, except of producers for which nobody had paid.
+    fn refund(&mut self, log: LogId, old: Footprint, new: Footprint) {
         let Some(charges) = self.charges.get_mut(&log) else {
             return;
         };
-        let whole_bytes = match refund {
-            Refund::InProportion => old_bytes,
-            Refund::BeyondTable => new_bytes.max(charges.iter().map(Charge::amount).sum()),
-        };
+        let unpaid = new.unpaid_removals.saturating_sub(old.unpaid_removals);
+        let left_bytes = (new.producers + unpaid * marker_only::BYTES_EACH).min(old.producers);
+        let paid: usize = charges.iter().map(Charge::amount).sum();
+        let kept = (paid * left_bytes / old.producers).min(new.producers);
 
         charges.retain_mut(|charge| {
-            charge.set(charge.amount() * new_bytes / whole_bytes.max(1));
+            charge.set(charge.amount() * kept / paid.max(1));
             charge.amount() > 0
         });
         if charges.is_empty() {
@@ -191,13 +186,9 @@ impl Store {
 
     /// Updates the allowances after the producer state of a log has grown or shrunk.
     pub(crate) fn count_producers(&mut self, log: LogId) {
-        self.count_producers_with(log, Refund::InProportion);
-    }
-
-    fn count_producers_with(&mut self, log: LogId, refund: Refund) {
         let table = self.logs.live(log).and_then(|it| it.producers.as_ref());
         let footprint = table.map(|it| it.footprint()).unwrap_or_default();
-        self.producer_memory.count(log, footprint, refund);
+        self.producer_memory.count(log, footprint);
     }
 
     /// Whether another transaction may begin in a log.

@@ -203,6 +203,7 @@ impl Transactions {
         Footprint {
             producers: producers * TRANSACTIONAL_BYTES,
             aborted: self.aborted.len() * size_of::<AbortedRange>() * 5 / 4,
+            ..Footprint::default()
         }
     }
 

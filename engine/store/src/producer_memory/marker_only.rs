@@ -10,19 +10,21 @@
 use std::collections::VecDeque;
 
 use highwater_base::BatchHeader;
+use highwater_base::account::Need;
 use highwater_base::allowance::NodeLimit;
 use highwater_base::mutants::mutant;
 
-use super::Refund;
 use crate::log::LogId;
 use crate::producer_state::{Arrival, PRODUCER_BYTES};
 use crate::store::Store;
 use crate::transactions::TRANSACTIONAL_BYTES;
 
 /// This includes the entry in [`MarkerOnly`], which is smaller than the open transaction that it lacks.
-const BYTES_EACH: usize = PRODUCER_BYTES + TRANSACTIONAL_BYTES;
+pub(super) const BYTES_EACH: usize = PRODUCER_BYTES + TRANSACTIONAL_BYTES;
 /// The listed producers take the limit divided by this, which is half of its reserve.
 const SHARES: usize = 20;
+/// One marker examines so many entries of the list for a producer to replace.
+const SEARCHED_MAX: usize = 64;
 
 /// The last producers that markers have added to the logs of one core.
 #[derive(Debug)]
@@ -50,26 +52,42 @@ impl MarkerOnly {
         self.added.push_back((log, producer_id));
         oldest
     }
+
+    /// Takes the oldest one, unless it is also the latest.
+    fn pop_earlier(&mut self) -> Option<(LogId, i64)> {
+        let has_later = self.added.len() > 1;
+        self.added.pop_front_if(|_| has_later)
+    }
 }
 
 impl Store {
     /// Updates the allowances after an append.
     pub(crate) fn count_arrival(&mut self, log: LogId, producer_id: i64, arrival: Arrival) {
         match arrival {
-            Arrival::AddedByMarker => {
-                let memory = &mut self.producer_memory;
-                let oldest = memory.marker_only.push(log, producer_id);
-                // Its epochs fence a replaced coordinator, so it stays while there is much room.
-                if memory.producers.used() > memory.producers.max() / 2 {
-                    self.forget_marker_only(oldest);
+            Arrival::AddedByMarker => self.add_marker_only(log, producer_id),
+            Arrival::FirstBatch => self.producer_memory.marker_only.adopted_bytes += BYTES_EACH,
+            Arrival::Known | Arrival::Added => {}
+        }
+        self.count_producers(log);
+    }
+
+    fn add_marker_only(&mut self, log: LogId, producer_id: i64) {
+        let memory = &mut self.producer_memory;
+        let (used, max) = (memory.producers.used(), memory.producers.max());
+        let oldest = memory.marker_only.push(log, producer_id);
+        // Its epochs fence a replaced coordinator, so it stays while there is much room.
+        if used <= max / 2 || oldest.is_some_and(|it| self.forget_marker_only(it)) {
+            return;
+        }
+
+        // The rest of the reserve is for parties that hold little, so here not even the list may grow.
+        if !Need::Growth.is_admitted(max, used, max) && !mutant("M18") {
+            for _ in 0..SEARCHED_MAX {
+                let oldest = self.producer_memory.marker_only.pop_earlier();
+                if oldest.is_none_or(|it| self.forget_marker_only(it)) {
+                    break;
                 }
-                self.count_producers_with(log, Refund::BeyondTable);
             }
-            Arrival::FirstBatch => {
-                self.producer_memory.marker_only.adopted_bytes += BYTES_EACH;
-                self.count_producers(log);
-            }
-            Arrival::Known | Arrival::Added => self.count_producers(log),
         }
     }
 
@@ -78,18 +96,27 @@ impl Store {
     pub(super) fn limit_recovered_marker_only(&mut self, log: LogId) {
         let table = self.logs[log].producers.as_ref();
         for producer_id in table.map(|it| it.marker_only()).unwrap_or_default() {
-            let oldest = self.producer_memory.marker_only.push(log, producer_id);
+            if let Some(oldest) = self.producer_memory.marker_only.push(log, producer_id) {
+                self.forget_marker_only(oldest);
+            }
+        }
+
+        // Otherwise the caller would evict producers that may retry.
+        while self.producer_memory.is_overfull()
+            && let Some(oldest) = self.producer_memory.marker_only.pop_earlier()
+        {
             self.forget_marker_only(oldest);
         }
     }
 
-    fn forget_marker_only(&mut self, oldest: Option<(LogId, i64)>) {
-        if let Some((log, producer_id)) = oldest
-            && let Some(table) = self.logs.live(log).and_then(|it| it.producers.as_mut())
-        {
-            table.forget_if_marker_only(producer_id);
-            self.count_producers_with(log, Refund::BeyondTable);
+    /// Returns false if the producer has written since its marker, or is gone.
+    fn forget_marker_only(&mut self, (log, producer_id): (LogId, i64)) -> bool {
+        let table = self.logs.live(log).and_then(|it| it.producers.as_mut());
+        let is_forgotten = table.is_some_and(|it| it.forget_if_marker_only(producer_id));
+        if is_forgotten {
+            self.count_producers(log);
         }
+        is_forgotten
     }
 
     /// Whether the batch of a producer that a marker has added has to wait for memory. An abort would

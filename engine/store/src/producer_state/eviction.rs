@@ -32,6 +32,7 @@ impl ProducerTable {
             .map(|it| it.footprint())
             .unwrap_or_default();
         footprint.producers += self.producers.len() * PRODUCER_BYTES;
+        footprint.unpaid_removals = self.producers.removed_without_batches;
         footprint
     }
 
@@ -117,15 +118,19 @@ impl ProducerTable {
         Vec::from_iter(idle.into_iter().map(|(_, producer_id)| producer_id))
     }
 
-    pub(crate) fn forget_if_marker_only(&mut self, producer_id: i64) {
+    /// Returns whether it has forgotten the producer.
+    pub(crate) fn forget_if_marker_only(&mut self, producer_id: i64) -> bool {
         let producer = self.producers.get(&producer_id);
-        if producer.is_some_and(|it| self.is_marker_only(it)) {
-            self.producers.remove(&producer_id);
-            self.producers.shrink();
-            if let Some(transactions) = &mut self.transactions {
-                transactions.forget_producer(producer_id);
-            }
+        if !producer.is_some_and(|it| self.is_marker_only(it)) {
+            return false;
         }
+
+        self.producers.remove(&producer_id);
+        self.producers.shrink();
+        if let Some(transactions) = &mut self.transactions {
+            transactions.forget_producer(producer_id);
+        }
+        true
     }
 
     /// Frees what removed producers have left.

@@ -60,6 +60,8 @@ impl Pages {
 pub(super) struct ProducerMap {
     positions: LookupMap<i64, usize>,
     pages: Pages,
+    /// How many producers it has lost that had no batch with a sequence.
+    pub removed_without_batches: usize,
 }
 
 impl PartialEq for ProducerMap {
@@ -116,6 +118,8 @@ impl ProducerMap {
     /// The last producer takes the position of the removed one.
     pub fn remove(&mut self, id: &i64) -> Option<Producer> {
         let position = self.positions.remove(id)?;
+        self.removed_without_batches += usize::from(self.pages.at(position).count == 0);
+
         let last = self.pages.pop();
         if position == self.len() {
             return Some(last);

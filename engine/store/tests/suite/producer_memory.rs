@@ -224,7 +224,7 @@ fn start_as(
 ) -> Result<Appended, AppendError> {
     let payable = |world: &World| world.store.producer_memory().payable_bytes();
     let (bytes, before, now) = (first_batch(producer).bytes(), payable(world), world.now);
-    let header = BatchHeader::parse(&bytes).unwrap();
+    let header = BatchHeader::parse(&bytes).expect("valid");
 
     let append = |store: &mut Store| store.append(log, now, &header, &bytes, None);
     let result = world.store.with_producer_reserve(Some(party), append);
@@ -267,6 +267,21 @@ fn markers_of_unknown_producers_leave_half_of_the_reserve() {
         world.store.producer_status(log, producer).coordinator_epoch
     });
     assert_eq!(epochs, [-1, 7, 7]);
+}
+
+#[test]
+fn markers_take_nothing_of_the_last_twentieth() {
+    let (mut world, ..) = filled_with_open_transactions();
+    let (log, second) = (world.create(partition(1)), party("second"));
+    (2000..3000).find(|producer| start_as(&mut world, log, &second, *producer).is_err());
+    let before = used(&world);
+    assert!(before > LIMIT * 95 / 100);
+
+    for producer in 1000..1100 {
+        append_marker(&mut world, log, producer, 7);
+    }
+    assert!(used(&world) < before + 500, "only the latest one stays");
+    assert_eq!(world.store.producer_status(log, 1099).coordinator_epoch, 7);
 }
 
 #[test]
@@ -329,6 +344,27 @@ fn markers_that_make_room_refund_nothing() {
         world.settle();
     }
     assert_eq!(careless.held(Resource::ProducerBytes), held);
+}
+
+#[test]
+fn evicting_idle_markers_refunds_nothing() {
+    let mut world = World::new(limited());
+    let (log, careless) = (world.create(partition(0)), party("careless"));
+    for producer in 1000..1070 {
+        append_marker(&mut world, log, producer, 0);
+    }
+    world.settle();
+    let of_markers = used(&world);
+    world.pass_ms(61_000);
+
+    start_as(&mut world, log, &careless, 0).unwrap();
+    let each = used(&world) - of_markers;
+    for producer in 1..150 {
+        start_as(&mut world, log, &careless, producer).unwrap();
+        world.pass_ms(100);
+    }
+    assert!(world.store.producer_memory().evicted > 0);
+    assert_eq!(careless.held(Resource::ProducerBytes), 150 * each);
 }
 
 #[test]
