@@ -28,6 +28,8 @@ SETTINGS = ("idle=sleep", "pin_cores=false")
 LARGE_SEGMENTS = f"first_segment_bytes={64 * MIB}"
 # Whether batches of 124 KiB use the journal would depend on the speed of the machine.
 DIRECT = ("journal_bytes=0",)
+# So many batches of 124 KiB fit into one chunk of an arena.
+CHUNK_REQUESTS = 32
 GROUP_RECORDS, WINDOW_RECORDS = 4, 8
 WARM_UP_PRODUCES, WINDOW_PRODUCES = 3000, 500
 
@@ -129,6 +131,23 @@ def large_produce(rig: Rig, shards: int, tls: bool = False, is_aligned: bool = F
     """It ends before the tail caches are full, so that first touches of their pages count."""
     with large_producer(rig, shards, tls, is_aligned) as (broker, produce):
         return rig.count(broker, lambda: produce(800))
+
+
+def large_produce_page_faults(rig: Rig, shards: int) -> Counts:
+    """A shard that outruns the arena's helper faults pages in itself, so the producer pauses."""
+    with large_producer(rig, shards) as (broker, produce):
+        helpers = counters.threads(broker, "arena-")
+        assert helpers, "no thread is named arena-N"
+
+        def paced() -> Work:
+            slices = []
+            for _ in range(800 // CHUNK_REQUESTS):
+                slices.append(produce(CHUNK_REQUESTS))
+                counters.wait_until_asleep(helpers)
+            return Work(sum(it.requests for it in slices), sum(it.batch_bytes for it in slices))
+
+        counters.wait_until_asleep(helpers)
+        return rig.count(broker, paced)
 
 
 def large_produce_allocations(rig: Rig, shards: int) -> Counts:

@@ -67,7 +67,7 @@ def stat_of(thread: Path) -> list[bytes]:
 def wait_until_asleep(some: Sequence[Path]) -> None:
     """Two passes, because a later thread may wake an earlier one."""
     for thread in [*some, *some]:
-        waiting.until(lambda it=thread: stat_of(it)[0] == b"S", "a shard sleeps", interval_s=0.0002)
+        waiting.until(lambda it=thread: stat_of(it)[0] == b"S", "a thread idles", interval_s=0.0002)
 
 
 @functools.cache

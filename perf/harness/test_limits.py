@@ -75,12 +75,11 @@ def test_a_small_produce(rig: Rig) -> None:
     at_most("1 KiB", small_produce(rig), allocations=0.1, sleeps=8, copies=9)
 
 
-# On a busy machine the arena's helper falls behind, and the shards fault pages in themselves.
-@pytest.mark.alone
 def test_a_large_produce_needs_no_new_memory(rig: Rig) -> None:
     # The C library still zeroes padding: up to a block for the write, and two for the ledger.
     at_most("4 shards", counted(cost_paths.large_produce, rig, 4), copies=1.3,
-            page_faults=1, zeroed=0.1, reported_zeroed=0)
+            zeroed=0.1, reported_zeroed=0)
+    at_most("4 shards", cost_paths.large_produce_page_faults(rig, 4), page_faults=1)
     at_most("4 shards", cost_paths.large_produce_allocations(rig, 4), allocations=0.05)
 
 
