@@ -57,7 +57,7 @@ pub struct PendingProduce {
     pub missing: usize,
     pub topics: Vec<TopicSpan>,
     /// The names of all topics, one after the other.
-    pub names: Vec<u8>,
+    pub names: String,
     pub results: Vec<ProduceResult>,
     /// For a client's request, the batch of each result if it has a sequence.
     pub batches: Vec<Option<Sequenced>>,
@@ -80,7 +80,7 @@ impl PendingProduce {
             paused_until_ns: 0,
             missing: 0,
             topics: Vec::new(),
-            names: Vec::new(),
+            names: String::new(),
             results: Vec::new(),
             batches: Vec::new(),
             forward: None,
@@ -90,8 +90,7 @@ impl PendingProduce {
     /// The name that the request gives a topic.
     #[must_use]
     pub fn name_of(&self, topic: &TopicSpan) -> &str {
-        let name = &self.names[topic.name_start..topic.name_start + topic.name_len];
-        std::str::from_utf8(name).expect("it was copied from a text")
+        &self.names[topic.name_start..topic.name_start + topic.name_len]
     }
 
     /// Makes it ready for another request; its memory stays.

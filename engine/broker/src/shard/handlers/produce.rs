@@ -284,7 +284,7 @@ fn list_topic(pending: &mut PendingProduce, topic: &TopicProduceData<'_>) {
         first: pending.results.len(),
         count: topic.partition_data.len(),
     });
-    pending.names.extend_from_slice(topic.name.as_bytes());
+    pending.names.push_str(topic.name);
     for partition in topic.partition_data.iter() {
         let result = ProduceResult::pending(0, partition.index);
         pending.results.push(result);
