@@ -197,9 +197,8 @@ impl Tail {
 
     /// The buffer to write next: the first with bytes the file lacks.
     pub fn first_unwritten(&self) -> Option<&TailBuffer> {
-        self.buffers
-            .iter()
-            .skip(self.written_buffers)
+        (self.written_buffers..self.buffers.len())
+            .map(|at| &self.buffers[at])
             .find(|tail| !tail.is_written())
     }
 
@@ -209,11 +208,18 @@ impl Tail {
             .map_or(0, |it| it.buffer.filled() - it.written)
     }
 
-    /// The buffers with batches from `offset` on, which is near the end.
+    /// The buffers with batches from `offset` on, newest first.
+    #[inline]
+    pub fn newest_behind(&self, offset: Offset) -> impl Iterator<Item = &TailBuffer> {
+        let newest = self.buffers.iter().rev();
+        newest.take_while(move |tail| tail.end_offset > offset)
+    }
+
+    /// The buffers with batches from `offset` on, oldest first. It walks them twice, so `offset` should be
+    /// near the end.
     #[inline]
     pub fn behind(&self, offset: Offset) -> vec_deque::Iter<'_, TailBuffer> {
-        let newest = self.buffers.iter().rev();
-        let count = newest.take_while(|tail| tail.end_offset > offset).count();
+        let count = self.newest_behind(offset).count();
         self.buffers.range(self.buffers.len() - count..)
     }
 

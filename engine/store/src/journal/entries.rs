@@ -75,7 +75,7 @@ impl Log {
         let beginnings = usize::from(appends.begins_segment);
         encoder.end_with(
             appends.bytes + beginnings * 2 * Beginning::BYTES_MAX,
-            self.tail.behind(appends.from.offset).len() + beginnings,
+            self.tail.newest_behind(appends.from.offset).count() + beginnings,
         )
     }
 

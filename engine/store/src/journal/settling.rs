@@ -86,7 +86,7 @@ pub(crate) struct Settling {
 impl Log {
     /// Memory of the buffers that cannot be given up yet.
     fn unsettled_capacity(&self) -> usize {
-        let buffers = self.tail.behind(self.ends.settled().offset);
+        let buffers = self.tail.newest_behind(self.ends.settled().offset);
         buffers.map(|tail| tail.buffer.capacity()).sum()
     }
 
@@ -155,9 +155,10 @@ impl Settling {
         let before = journalled.unsettled_bytes;
         self.count(state);
         self.sums.journalled_bytes += state.journalled.unsettled_bytes - before;
-        let unsettled = state.tail.behind(state.ends.settled().offset);
-        let last_full = unsettled.rev().nth(1).map(|tail| tail.end_offset);
-        if let Some(upto) = last_full {
+
+        let settled = state.ends.settled().offset;
+        let last_full = state.tail.newest_behind(settled).nth(1);
+        if let Some(upto) = last_full.map(|tail| tail.end_offset) {
             self.ask(log, state, upto);
         }
     }
