@@ -26,6 +26,9 @@ pytestmark = [
     pytest.mark.xdist_group("limits"),
 ]
 
+# Three nodes share the volume and preallocate 672 MiB. The filesystem takes about 100 more.
+VOLUME_MIB = 896
+
 
 @pytest.fixture(scope="module")
 def rig(args: Namespace) -> Iterator[Rig]:
@@ -34,7 +37,7 @@ def rig(args: Namespace) -> Iterator[Rig]:
         work = stack.enter_context(machine.directory("limits"))
         volume = None
         try:
-            volume = stack.enter_context(volumes.mounted("ext4-memory", work, 768))
+            volume = stack.enter_context(volumes.mounted("ext4-memory", work, VOLUME_MIB))
         except (CannotMeasure, OSError, RuntimeError) as failure:
             print(f"    no loop device: {failure}")
         yield Rig(args.binary, work, volume)
