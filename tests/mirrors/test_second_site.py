@@ -111,7 +111,10 @@ def test_a_planned_switch_and_back_keeps_the_archive(args: Namespace, path: Path
         command(west, "produce", "plain", "-mx")
         back.compare("plain")
         command(west, "topic", "delete-records", "plain", "--before=1", "--yes")
-        until(lambda: not back.read(east, "plain"), "a plain copy follows the log start")
+        with east.connect() as link:
+            until(lambda: kafka.list_offset(link, "plain", 0, kafka.EARLIEST) == 1,
+                  "a plain copy follows the log start")
+        assert back.read(east, "plain") == []
         back.run(*PROMOTE)
         assert (read(east), settings(east)) == ([*HISTORY, "west"], before)
 
