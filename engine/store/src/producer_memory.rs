@@ -5,20 +5,20 @@
 //! producers that were active a moment ago. Aborted ranges are never evicted: consumers would see aborted
 //! records.
 //!
-//! A party pays for what its batches add to a table. A table does not know whose producers it forgets, so
-//! the parties of a partition share a refund in proportion.
+//! The party that sends the first batch of a producer pays for it, until the table forgets the producer.
 
 mod marker_only;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::collections::{BTreeSet, BinaryHeap};
 
-use highwater_base::account::{Account, Charge, Need, Resource};
+use highwater_base::account::{Account, Need, Resource};
 use highwater_base::allowance::Allowance;
 use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, Now, Timestamp};
 
 use crate::log::{Log, LogId};
+use crate::producer_state::Arrival;
 use crate::store::{Store, StoreConfig, StoreEvent};
 use crate::transactions::Transactions;
 
@@ -42,8 +42,6 @@ const SMALL_SHARES: usize = 128;
 pub(crate) struct Footprint {
     pub producers: usize,
     pub aborted: usize,
-    /// How many producers the table has lost so far for which no party had paid.
-    pub unpaid_removals: usize,
 }
 
 /// The memory of one core's producer state.
@@ -53,10 +51,10 @@ pub struct ProducerMemory {
     pub aborted: Allowance,
     /// Producers evicted since startup.
     pub evicted: u64,
+    /// Counts the appends whose party has to pay: see [`Store::charge_producer`].
+    pub payable_appends: u64,
     /// What each log contributes to the allowances, by its id.
     counted: Vec<Footprint>,
-    /// One for each party that has added to the table of a log.
-    charges: BTreeMap<LogId, Vec<Charge>>,
     marker_only: MarkerOnly,
     /// During [`Store::with_producer_reserve`].
     is_reserve_open: bool,
@@ -78,8 +76,8 @@ impl ProducerMemory {
             producers: Allowance::new(config.producer_bytes.clone()),
             aborted: Allowance::new(config.aborted_bytes.clone()),
             evicted: 0,
+            payable_appends: 0,
             counted: Vec::new(),
-            charges: BTreeMap::new(),
             marker_only: MarkerOnly::new(&config.producer_bytes),
             is_reserve_open: false,
             eviction: None,
@@ -94,66 +92,16 @@ impl ProducerMemory {
         self.check_at_ns
     }
 
-    /// Grows during an append by what the party of the batch has to pay.
-    #[must_use]
-    #[inline]
-    pub fn payable_bytes(&self) -> usize {
-        self.producers.own() + self.marker_only.adopted_bytes
-    }
-
     fn count(&mut self, log: LogId, new: Footprint) {
         let old = std::mem::replace(crate::log_table::entry(&mut self.counted, log), new);
         self.producers
             .set(self.producers.own() + new.producers - old.producers);
         self.aborted
             .set(self.aborted.own() + new.aborted - old.aborted);
-        if new.producers < old.producers {
-            self.refund(log, old, new);
-        }
 
         let is_urgent = new.producers > old.producers && self.is_overfull();
         if is_urgent || self.check_at_ns == u64::MAX && self.needs_checks() {
             self.check_at_ns = 0;
-        }
-    }
-
-    /// The parties get their part of what a table has lost, except of producers for which nobody had paid.
-    fn refund(&mut self, log: LogId, old: Footprint, new: Footprint) {
-        let Some(charges) = self.charges.get_mut(&log) else {
-            return;
-        };
-        let unpaid = new.unpaid_removals.saturating_sub(old.unpaid_removals);
-        let left_bytes = (new.producers + unpaid * marker_only::BYTES_EACH).min(old.producers);
-        let paid: usize = charges.iter().map(Charge::amount).sum();
-        let kept = (paid * left_bytes / old.producers).min(new.producers);
-
-        charges.retain_mut(|charge| {
-            charge.set(charge.amount() * kept / paid.max(1));
-            charge.amount() > 0
-        });
-        if charges.is_empty() {
-            self.charges.remove(&log);
-        }
-    }
-
-    /// The logs to which only small parties have added, as long as those are a small part of the limit.
-    fn spared_logs(&self) -> BTreeSet<LogId> {
-        let small = self.producers.max() / SMALL_SHARES;
-        let is_small = |charge: &Charge| charge.account().held(Resource::ProducerBytes) < small;
-        let of_small = self
-            .charges
-            .iter()
-            .filter(|(_, charges)| charges.iter().all(is_small));
-        let logs = BTreeSet::from_iter(of_small.map(|(log, _)| *log));
-
-        let bytes: usize = logs
-            .iter()
-            .map(|log| self.counted[log.0 as usize].producers)
-            .sum();
-        if bytes <= small.max(self.producers.own() / 4) && !self.producers.is_full() {
-            logs
-        } else {
-            BTreeSet::new()
         }
     }
 
@@ -189,6 +137,24 @@ impl Store {
         let table = self.logs.live(log).and_then(|it| it.producers.as_ref());
         let footprint = table.map(|it| it.footprint()).unwrap_or_default();
         self.producer_memory.count(log, footprint);
+    }
+
+    /// Updates the allowances after an append.
+    pub(crate) fn count_arrival(&mut self, log: LogId, producer_id: i64, arrival: Arrival) {
+        let before = self.producer_memory.producers.own();
+        if arrival == Arrival::AddedByMarker {
+            self.add_marker_only(log, producer_id);
+        }
+        self.count_producers(log);
+
+        let memory = &mut self.producer_memory;
+        let is_payable = match arrival {
+            Arrival::Added | Arrival::FirstBatch => true,
+            Arrival::AddedByMarker => false,
+            // It grows with its first transaction.
+            Arrival::Known => memory.producers.own() > before,
+        };
+        memory.payable_appends += u64::from(is_payable);
     }
 
     /// Whether another transaction may begin in a log.
@@ -228,15 +194,10 @@ impl Store {
         result
     }
 
-    /// A batch of this party has added `bytes` to the producers of a log.
-    pub fn charge_producers(&mut self, log: LogId, account: &Account, bytes: usize) {
-        let charges = self.producer_memory.charges.entry(log).or_default();
-        match charges
-            .iter_mut()
-            .find(|charge| charge.account() == account)
-        {
-            Some(charge) => charge.add(bytes),
-            None => charges.push(account.charge(Resource::ProducerBytes, bytes)),
+    /// Charges a producer to the party whose append has raised [`ProducerMemory::payable_appends`].
+    pub fn charge_producer(&mut self, log: LogId, producer_id: i64, account: &Account) {
+        if let Some(table) = &mut self.logs[log].producers {
+            table.charge(producer_id, account);
         }
     }
 
@@ -270,6 +231,28 @@ impl Store {
         }
     }
 
+    /// The logs for which only small parties pay, as long as those are a small part of the limit.
+    fn spared_logs(&self) -> BTreeSet<LogId> {
+        let memory = &self.producer_memory;
+        let small = memory.producers.max() / SMALL_SHARES;
+        let is_small = |account: &Account| account.held(Resource::ProducerBytes) < small;
+        let of_small = self.logs.iter().filter_map(|(id, log)| {
+            let mut payers = log.producers.as_ref()?.payers().peekable();
+            (payers.peek().is_some() && payers.all(is_small)).then_some(id)
+        });
+        let logs = BTreeSet::from_iter(of_small);
+
+        let bytes: usize = logs
+            .iter()
+            .map(|log| memory.counted[log.0 as usize].producers)
+            .sum();
+        if bytes <= small.max(memory.producers.own() / 4) && !memory.producers.is_full() {
+            logs
+        } else {
+            BTreeSet::new()
+        }
+    }
+
     fn plan_eviction(&self, now: Now) -> Option<Eviction> {
         let bytes_left = self.producer_memory.producers.excess();
         let until = self.producer_memory.evictable_until(now);
@@ -277,7 +260,7 @@ impl Store {
             return None;
         }
 
-        let spared = self.producer_memory.spared_logs();
+        let spared = self.spared_logs();
         let logs = self.logs.iter().filter_map(|(id, log)| {
             let since = log.producers.as_ref()?.idle_since_ms();
             (since <= until && !spared.contains(&id)).then_some(Reverse((since, id)))

@@ -16,6 +16,7 @@ use crate::transactions::{Event, Transactions};
 mod eviction;
 mod incomplete;
 mod pages;
+mod payers;
 mod repaired;
 mod saved;
 mod undo;

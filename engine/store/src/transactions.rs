@@ -203,7 +203,6 @@ impl Transactions {
         Footprint {
             producers: producers * TRANSACTIONAL_BYTES,
             aborted: self.aborted.len() * size_of::<AbortedRange>() * 5 / 4,
-            ..Footprint::default()
         }
     }
 
@@ -303,6 +302,11 @@ impl Transactions {
         if self.aborted.capacity() > len + len / 4 {
             self.aborted.shrink_to(len + len / 8);
         }
+    }
+
+    /// Whether the producer has had a transactional batch or a marker.
+    pub fn knows(&self, producer_id: i64) -> bool {
+        self.coordinator_epochs.contains_key(&producer_id)
     }
 
     pub fn forget_producer(&mut self, producer_id: i64) {

@@ -289,7 +289,7 @@ impl Produces {
                 let append = |store: &mut Store| {
                     store.append_with(place.log, now, &header, records, append_time, unknown)
                 };
-                match self.append_charged(core, place, append) {
+                match self.append_charged(core, place, header.producer_id, append) {
                     // On a full disk no write frees the memory.
                     Err(AppendError::NoMemory) if !core.store.lacks_room() => {
                         core.unpacking.await_memory(now);

@@ -15,12 +15,12 @@ use highwater_base::allowance::NodeLimit;
 use highwater_base::mutants::mutant;
 
 use crate::log::LogId;
-use crate::producer_state::{Arrival, PRODUCER_BYTES};
+use crate::producer_state::PRODUCER_BYTES;
 use crate::store::Store;
 use crate::transactions::TRANSACTIONAL_BYTES;
 
 /// This includes the entry in [`MarkerOnly`], which is smaller than the open transaction that it lacks.
-pub(super) const BYTES_EACH: usize = PRODUCER_BYTES + TRANSACTIONAL_BYTES;
+const BYTES_EACH: usize = PRODUCER_BYTES + TRANSACTIONAL_BYTES;
 /// The listed producers take the limit divided by this, which is half of its reserve.
 const SHARES: usize = 20;
 /// One marker examines so many entries of the list for a producer to replace.
@@ -32,8 +32,6 @@ pub(super) struct MarkerOnly {
     /// Oldest first. A producer may have written since, or be gone.
     added: VecDeque<(LogId, i64)>,
     max: usize,
-    /// Of all such producers since startup that have sent a batch.
-    pub adopted_bytes: usize,
 }
 
 impl MarkerOnly {
@@ -41,7 +39,6 @@ impl MarkerOnly {
         MarkerOnly {
             added: VecDeque::new(),
             max: (limit.max / limit.cores / SHARES / BYTES_EACH).max(1),
-            adopted_bytes: 0,
         }
     }
 
@@ -61,17 +58,7 @@ impl MarkerOnly {
 }
 
 impl Store {
-    /// Updates the allowances after an append.
-    pub(crate) fn count_arrival(&mut self, log: LogId, producer_id: i64, arrival: Arrival) {
-        match arrival {
-            Arrival::AddedByMarker => self.add_marker_only(log, producer_id),
-            Arrival::FirstBatch => self.producer_memory.marker_only.adopted_bytes += BYTES_EACH,
-            Arrival::Known | Arrival::Added => {}
-        }
-        self.count_producers(log);
-    }
-
-    fn add_marker_only(&mut self, log: LogId, producer_id: i64) {
+    pub(super) fn add_marker_only(&mut self, log: LogId, producer_id: i64) {
         let memory = &mut self.producer_memory;
         let (used, max) = (memory.producers.used(), memory.producers.max());
         let oldest = memory.marker_only.push(log, producer_id);

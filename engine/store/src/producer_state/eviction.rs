@@ -1,10 +1,12 @@
 //! The memory of one producer table, and which of its producers may be evicted.
 
 use highwater_base::Timestamp;
+use highwater_base::account::Account;
 use highwater_base::mutants::mutant;
 
 use super::{Producer, ProducerTable, has_open};
 use crate::producer_memory::Footprint;
+use crate::transactions::TRANSACTIONAL_BYTES;
 
 /// A producer, its share of a page, and its slots in a map that is at least a quarter full.
 pub(crate) const PRODUCER_BYTES: usize = size_of::<Producer>() + 16 + 64;
@@ -32,8 +34,22 @@ impl ProducerTable {
             .map(|it| it.footprint())
             .unwrap_or_default();
         footprint.producers += self.producers.len() * PRODUCER_BYTES;
-        footprint.unpaid_removals = self.producers.removed_without_batches;
         footprint
+    }
+
+    /// The party pays for the producer's part of the footprint, until the table forgets the producer.
+    pub(crate) fn charge(&mut self, producer_id: i64, account: &Account) {
+        let transactions = self.transactions.as_ref();
+        let bytes = match transactions.is_some_and(|it| it.knows(producer_id)) {
+            true => PRODUCER_BYTES + TRANSACTIONAL_BYTES,
+            false => PRODUCER_BYTES,
+        };
+        self.producers.charge(&producer_id, account, bytes as u16);
+    }
+
+    /// The parties that pay for any of its producers.
+    pub(crate) fn payers(&self) -> impl Iterator<Item = &Account> {
+        self.producers.payers()
     }
 
     pub(crate) fn idle_since_ms(&self) -> Timestamp {

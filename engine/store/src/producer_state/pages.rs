@@ -3,8 +3,10 @@
 use std::rc::Rc;
 
 use highwater_base::LookupMap;
+use highwater_base::account::Account;
 
 use super::Producer;
+use super::payers::{Payers, Payment};
 
 /// Adding a producer copies its page, and so does the first change during a snapshot.
 const PAGE_PRODUCERS: usize = 16;
@@ -55,13 +57,49 @@ impl Pages {
     }
 }
 
+/// Where a producer is, and who has paid for it.
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    position: u32,
+    payment: Payment,
+}
+
+impl Entry {
+    fn unpaid(position: usize) -> Entry {
+        Entry {
+            position: position as u32,
+            payment: Payment::default(),
+        }
+    }
+
+    #[inline]
+    fn position(&self) -> usize {
+        self.position as usize
+    }
+}
+
 /// Producers by their ids. Their order means nothing.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct ProducerMap {
-    positions: LookupMap<i64, usize>,
+    entries: LookupMap<i64, Entry>,
     pages: Pages,
-    /// How many producers it has lost that had no batch with a sequence.
-    pub removed_without_batches: usize,
+    payers: Payers,
+}
+
+/// No party pays for a clone.
+impl Clone for ProducerMap {
+    fn clone(&self) -> ProducerMap {
+        let mut entries = self.entries.clone();
+        for entry in entries.values_mut() {
+            entry.payment = Payment::default();
+        }
+
+        ProducerMap {
+            entries,
+            pages: self.pages.clone(),
+            payers: Payers::default(),
+        }
+    }
 }
 
 impl PartialEq for ProducerMap {
@@ -91,23 +129,24 @@ impl ProducerMap {
     }
 
     pub fn contains_key(&self, id: &i64) -> bool {
-        self.positions.contains_key(id)
+        self.entries.contains_key(id)
     }
 
     #[inline]
     pub fn get(&self, id: &i64) -> Option<&Producer> {
-        Some(self.pages.at(*self.positions.get(id)?))
+        Some(self.pages.at(self.entries.get(id)?.position()))
     }
 
     #[inline]
     pub fn get_mut(&mut self, id: &i64) -> Option<&mut Producer> {
-        Some(self.pages.at_mut(*self.positions.get(id)?))
+        Some(self.pages.at_mut(self.entries.get(id)?.position()))
     }
 
     /// Adds a producer, or replaces the one with its id.
     pub fn insert(&mut self, producer: Producer) -> &mut Producer {
         let end = self.len();
-        let position = *self.positions.entry(producer.producer_id).or_insert(end);
+        let entry = self.entries.entry(producer.producer_id);
+        let position = entry.or_insert(Entry::unpaid(end)).position();
         match position == end {
             true => self.pages.push(producer),
             false => *self.pages.at_mut(position) = producer,
@@ -115,21 +154,34 @@ impl ProducerMap {
         self.pages.at_mut(position)
     }
 
-    /// The last producer takes the position of the removed one.
+    /// The party pays `bytes` for the producer until it is removed. That replaces an earlier payment.
+    pub fn charge(&mut self, id: &i64, account: &Account, bytes: u16) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            self.payers.refund(entry.payment);
+            entry.payment = self.payers.charge(account, bytes);
+        }
+    }
+
+    pub fn payers(&self) -> impl Iterator<Item = &Account> {
+        self.payers.accounts()
+    }
+
+    /// Removes a producer and refunds its party. The last producer takes its position.
     pub fn remove(&mut self, id: &i64) -> Option<Producer> {
-        let position = self.positions.remove(id)?;
-        self.removed_without_batches += usize::from(self.pages.at(position).count == 0);
+        let removed = self.entries.remove(id)?;
+        self.payers.refund(removed.payment);
 
         let last = self.pages.pop();
-        if position == self.len() {
+        if removed.position() == self.len() {
             return Some(last);
         }
 
-        *self
-            .positions
-            .get_mut(&last.producer_id)
-            .expect("it has a position") = position;
-        Some(std::mem::replace(self.pages.at_mut(position), last))
+        let moved = self.entries.get_mut(&last.producer_id);
+        moved.expect("it has an entry").position = removed.position;
+        Some(std::mem::replace(
+            self.pages.at_mut(removed.position()),
+            last,
+        ))
     }
 
     /// Removes up to `count_max` producers that `is_removed` is true of. Returns how many.
@@ -157,10 +209,11 @@ impl ProducerMap {
         {
             *last = last[..kept].into();
         }
-        if self.positions.capacity() > 3 * *len {
-            self.positions.shrink_to_fit();
+        if self.entries.capacity() > 3 * *len {
+            self.entries.shrink_to_fit();
             pages.shrink_to_fit();
         }
+        self.payers.shrink();
     }
 }
 
@@ -168,9 +221,54 @@ impl ProducerMap {
 mod tests {
     use std::collections::BTreeMap;
 
+    use highwater_base::account::{Accounts, Party, Resource};
     use highwater_base::prng::Prng;
 
     use super::*;
+
+    fn producer(producer_id: i64, last_used_ms: i64) -> Producer {
+        Producer {
+            producer_id,
+            epoch: 0,
+            last_used_ms,
+            count: 0,
+            batches: Default::default(),
+        }
+    }
+
+    #[test]
+    fn each_party_holds_what_it_has_paid_for_the_remaining_producers() {
+        let accounts = Accounts::of_one_core();
+        let party = |index: usize| accounts.of(Party::Principal(index.to_string().into()));
+        let parties = Vec::from_iter((0..8).map(party));
+        let mut prng = Prng::new(1);
+        let (mut map, mut paid) = (ProducerMap::default(), BTreeMap::new());
+
+        for step in 0..3_000 {
+            let id = prng.below(20) as i64;
+            match prng.below(6) {
+                0 => map.shrink(),
+                1 => _ = map.clone().remove(&id),
+                2 => _ = (map.remove(&id), paid.remove(&id)),
+                3 => _ = map.insert(producer(id, step)),
+                _ => {
+                    let (payer, bytes) = (prng.below(8) as usize, 1 + prng.below(500) as u16);
+                    map.charge(&id, &parties[payer], bytes);
+                    paid.extend(map.get(&id).map(|_| (id, (payer, usize::from(bytes)))));
+                }
+            }
+
+            for (index, party) in parties.iter().enumerate() {
+                let payments = paid.values().filter(|(payer, _)| *payer == index);
+                let sum: usize = payments.map(|(_, bytes)| bytes).sum();
+                assert_eq!(party.held(Resource::ProducerBytes), sum);
+                assert_eq!(map.payers().any(|it| it == party), sum > 0);
+            }
+        }
+
+        drop(map);
+        assert_eq!(accounts.used(Resource::ProducerBytes), 0);
+    }
 
     #[test]
     fn it_behaves_like_a_map_and_its_clones_never_change() {
@@ -186,15 +284,8 @@ mod tests {
                 0 => map.shrink(),
                 1 | 2 => assert_eq!(map.remove(&id), model.remove(&id)),
                 _ => {
-                    let producer = Producer {
-                        producer_id: id,
-                        epoch: 0,
-                        last_used_ms: step,
-                        count: 0,
-                        batches: Default::default(),
-                    };
-                    model.insert(id, producer.clone());
-                    map.insert(producer);
+                    model.insert(id, producer(id, step));
+                    map.insert(producer(id, step));
                 }
             }
 

@@ -44,7 +44,7 @@ fn used(world: &World) -> usize {
     world.store.producer_memory().producers.used()
 }
 
-fn begin(world: &mut World, log: LogId, producer: i64) -> Result<(), AppendError> {
+fn transactional_batch(world: &World, log: LogId, producer: i64) -> Vec<u8> {
     let sequence = world
         .store
         .describe_producers(log)
@@ -57,6 +57,11 @@ fn begin(world: &mut World, log: LogId, producer: i64) -> Result<(), AppendError
     bytes[22] |= 0x10;
     let crc = crc32c(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+    bytes
+}
+
+fn begin(world: &mut World, log: LogId, producer: i64) -> Result<(), AppendError> {
+    let bytes = transactional_batch(world, log, producer);
     let header = BatchHeader::parse(&bytes).expect("valid");
     world
         .store
@@ -215,24 +220,34 @@ fn filled_with_open_transactions() -> (World, LogId, i64) {
     (world, log, open.expect("the limit rejects one"))
 }
 
-/// Starts an idempotent producer for a party, as the broker does.
+/// Appends a batch of a party, as the broker does.
+fn append_as(
+    world: &mut World,
+    log: LogId,
+    party: &Account,
+    bytes: &[u8],
+) -> Result<Appended, AppendError> {
+    let payable = |world: &World| world.store.producer_memory().payable_appends;
+    let (before, now) = (payable(world), world.now);
+    let header = BatchHeader::parse(bytes).expect("valid");
+
+    let append = |store: &mut Store| store.append(log, now, &header, bytes, None);
+    let result = world.store.with_producer_reserve(Some(party), append);
+    if payable(world) > before {
+        world.store.charge_producer(log, header.producer_id, party);
+    }
+    world.settle();
+    result
+}
+
+/// Starts an idempotent producer for a party.
 fn start_as(
     world: &mut World,
     log: LogId,
     party: &Account,
     producer: i64,
 ) -> Result<Appended, AppendError> {
-    let payable = |world: &World| world.store.producer_memory().payable_bytes();
-    let (bytes, before, now) = (first_batch(producer).bytes(), payable(world), world.now);
-    let header = BatchHeader::parse(&bytes).expect("valid");
-
-    let append = |store: &mut Store| store.append(log, now, &header, &bytes, None);
-    let result = world.store.with_producer_reserve(Some(party), append);
-    world
-        .store
-        .charge_producers(log, party, payable(world) - before);
-    world.settle();
-    result
+    append_as(world, log, party, &first_batch(producer).bytes())
 }
 
 fn party(name: &str) -> Account {
@@ -367,6 +382,99 @@ fn evicting_idle_markers_refunds_nothing() {
     assert_eq!(careless.held(Resource::ProducerBytes), 150 * each);
 }
 
+const EXPIRATION_MS: u64 = 3_600_000;
+
+fn expiring() -> StoreConfig {
+    StoreConfig {
+        producer_id_expiration_ms: EXPIRATION_MS as i64,
+        ..test_config()
+    }
+}
+
+/// Lets two thirds of the expiration pass, so a producer is gone after the second call.
+fn age(world: &mut World) {
+    world.pass_ms(EXPIRATION_MS * 2 / 3);
+    world.settle();
+}
+
+fn held(party: &Account) -> usize {
+    party.held(Resource::ProducerBytes)
+}
+
+#[test]
+fn expired_producers_are_refunded_in_full_beside_markers() {
+    let mut world = World::new(expiring());
+    let (log, user) = (world.create(partition(0)), party("user"));
+    for producer in 0..50 {
+        start_as(&mut world, log, &user, producer).unwrap();
+    }
+    age(&mut world);
+    for producer in 1000..1100 {
+        append_marker(&mut world, log, producer, 0);
+    }
+    assert!(held(&user) > 0);
+
+    age(&mut world);
+    assert_eq!(world.store.describe_producers(log).len(), 100);
+    assert_eq!(held(&user), 0);
+}
+
+#[test]
+fn expired_producers_are_refunded_in_full_beside_recovered_ones() {
+    let mut world = World::new(expiring());
+    let (log, user) = (world.create(partition(0)), party("user"));
+    for producer in 1000..1010 {
+        world.append(log, &first_batch(producer)).unwrap();
+    }
+    world.shutdown();
+    let image = world.restart(expiring(), Keep::Nothing);
+    let (log, _) = world.recover(&image, partition(0)).unwrap();
+
+    start_as(&mut world, log, &user, 0).unwrap();
+    age(&mut world);
+    for producer in 1000..1010 {
+        let batch = Batch::of(1, 10).by_producer(producer, 0, 1);
+        world.append(log, &batch).unwrap();
+    }
+    assert!(held(&user) > 0);
+
+    age(&mut world);
+    assert_eq!(world.store.describe_producers(log).len(), 10);
+    assert_eq!(held(&user), 0);
+}
+
+#[test]
+fn only_the_party_of_an_expired_producer_is_refunded() {
+    let mut world = World::new(expiring());
+    let log = world.create(partition(0));
+    let [early, late] = ["early", "late"].map(party);
+    start_as(&mut world, log, &early, 1).unwrap();
+    let each = held(&early);
+    age(&mut world);
+    start_as(&mut world, log, &late, 2).unwrap();
+
+    age(&mut world);
+    assert_eq!([held(&early), held(&late)], [0, each]);
+
+    world.drop_partition(log);
+    assert_eq!(held(&late), 0);
+}
+
+#[test]
+fn a_party_pays_for_exactly_its_producers_in_a_full_table() {
+    let mut world = World::new(StoreConfig {
+        producer_bytes: NodeLimit::of_one_core(1 << 30),
+        ..test_config()
+    });
+    let (log, user) = (world.create(spec(0, LogConfig::default())), party("user"));
+    for producer in 0..=PRODUCERS_PER_PARTITION_MAX as i64 {
+        start_as(&mut world, log, &user, producer).unwrap();
+    }
+
+    assert!(world.store.describe_producers(log).len() < PRODUCERS_PER_PARTITION_MAX);
+    assert_eq!(held(&user), used(&world));
+}
+
 #[test]
 fn a_marker_evicts_no_producer_that_has_written_since_its_own() {
     let mut world = World::new(limited());
@@ -400,20 +508,33 @@ fn an_abort_does_not_admit_a_rejected_producer() {
 #[test]
 fn the_first_batch_after_a_marker_costs_as_much_as_that_of_a_new_producer() {
     let mut world = World::new(limited());
-    let log = world.create(partition(0));
+    let (log, user) = (world.create(partition(0)), party("user"));
     let mut cost_of_batch = |has_marker: bool, producer| {
         if has_marker {
             append_marker(&mut world, log, producer, 0);
         }
-        let before = world.store.producer_memory().payable_bytes();
-        begin(&mut world, log, producer).unwrap();
-        world.store.producer_memory().payable_bytes() - before
+        let (before, batch) = (held(&user), transactional_batch(&world, log, producer));
+        append_as(&mut world, log, &user, &batch).unwrap();
+        held(&user) - before
     };
 
     let of_new = cost_of_batch(false, 1);
     assert!(of_new > 0);
     assert_eq!(cost_of_batch(true, 2), of_new);
     assert_eq!(cost_of_batch(true, 2), 0, "its second batch");
+}
+
+#[test]
+fn a_known_producer_pays_for_its_first_transaction() {
+    let mut world = World::new(limited());
+    let (log, user) = (world.create(partition(0)), party("user"));
+    start_as(&mut world, log, &user, 1).unwrap();
+    let idempotent = held(&user);
+
+    let batch = transactional_batch(&world, log, 1);
+    append_as(&mut world, log, &user, &batch).unwrap();
+    assert!(held(&user) > idempotent);
+    assert_eq!(held(&user), used(&world));
 }
 
 #[test]

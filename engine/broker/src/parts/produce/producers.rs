@@ -16,10 +16,11 @@ impl Produces {
         &mut self,
         core: &mut Core,
         place: &Place<'_>,
+        producer_id: i64,
         append: impl Fn(&mut Store) -> Result<Appended, AppendError>,
     ) -> Result<Appended, AppendError> {
-        let bytes = |core: &Core| core.store.producer_memory().payable_bytes();
-        let before = bytes(core);
+        let payable = |core: &Core| core.store.producer_memory().payable_appends;
+        let before = payable(core);
 
         let mut result = append(&mut core.store);
         if matches!(result, Err(AppendError::TooManyProducers))
@@ -28,11 +29,10 @@ impl Produces {
             result = core.store.with_producer_reserve(Some(&account), &append);
         }
 
-        if bytes(core) > before
+        if payable(core) > before
             && let Some(account) = self.sender(core, place)
         {
-            core.store
-                .charge_producers(place.log, &account, bytes(core) - before);
+            core.store.charge_producer(place.log, producer_id, &account);
         }
         result
     }
