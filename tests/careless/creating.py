@@ -4,7 +4,7 @@ import contextlib
 import itertools
 import time
 from collections import Counter
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Set
 from dataclasses import dataclass, field
 
 from kit.messages import Message, errors, values
@@ -45,7 +45,9 @@ class Created:
         assert may_evict or self.rejections, f"no limit was reached: {self}"
 
 
-def create(stage: Stage, attempts: int, script: Callable[[str], Steps]) -> Created:
+def create(
+    stage: Stage, attempts: int, script: Callable[[str], Steps], retried: Set[int] = RETRIED,
+) -> Created:
     """Runs the script with so many new names. Each client has one request in flight."""
     names = (f"careless-{number}" for number in range(attempts))
     clients, created = stage.clients(), Created()
@@ -64,7 +66,7 @@ def create(stage: Stage, attempts: int, script: Callable[[str], Steps]) -> Creat
         for client, (name, steps, request) in list(running.items()):
             response = client.response_to(request)
             codes = errors(response) - {Error.MEMBER_ID_REQUIRED}
-            if codes - RETRIED:
+            if codes - retried:
                 created.rejections.update(codes)
                 del running[client]
             elif not codes:
@@ -312,6 +314,25 @@ def aborts_of_rejected_transactions(stage: Stage) -> Iterator[str]:
     admitted = set(create(stage, count, write).names)
     assert 0 < len(admitted) < count / 2, f"{len(admitted)} of {count} were admitted"
     return fill_memory(stage, "producer_memory_bytes", count, abort_and_retry)
+
+
+@scenario("producer_bytes", sets=[f"producer_memory_bytes={STATE_BYTES}"])
+def commits_for_many_groups(stage: Stage) -> Iterator[str]:
+    """Each group adds the producer to another partition of __consumer_offsets."""
+    groups = [f"careless-{number}" for number in range(8)]
+
+    def script(name: str) -> Steps:
+        producer = Producer((yield requests.init_producer(name)), name)
+        for group in groups:
+            yield producer.add_group(group)
+            yield producer.commit(group, requests.offsets(EVENTS))
+
+    # Clients would retry this rejection until a transaction ends.
+    created = create(stage, 700, script, RETRIED - {Error.COORDINATOR_NOT_AVAILABLE})
+    used = stage.metrics().used_share("producer_memory_bytes")
+    yield f"{created}, {used:.0%} of producer_memory_bytes"
+    assert NEARLY_ALL <= used < 0.98, f"they have filled {used:.0%} of producer_memory_bytes"
+    assert set(created.rejections) == {Error.COORDINATOR_NOT_AVAILABLE}, str(created)
 
 
 @scenario("transactional_ids", sets=FEW_IDS)

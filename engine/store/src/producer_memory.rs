@@ -178,6 +178,24 @@ impl Store {
         memory.producers.is_tight() && !memory.is_reserve_open && !header.is_control()
     }
 
+    /// Whether a party pays for a producer of the log.
+    #[must_use]
+    pub fn is_producer_paid(&self, log: LogId, producer_id: i64) -> bool {
+        let table = self.logs[log].producers.as_ref();
+        table.is_some_and(|it| it.is_paid(producer_id))
+    }
+
+    /// Whether the broker may write a batch with this producer id for a party. A new producer may use the
+    /// reserve only if the party holds little.
+    #[must_use]
+    pub fn admits_producer(&self, log: LogId, producer_id: i64, account: Option<&Account>) -> bool {
+        let table = self.logs[log].producers.as_ref();
+        let all = &self.producer_memory.producers;
+        !all.is_tight()
+            || table.is_some_and(|it| it.has_admitted(producer_id))
+            || account.is_some_and(|it| it.has_room_in(all, Resource::ProducerBytes, Need::New))
+    }
+
     /// Runs an append that may add a producer although memory is tight, if the party holds little.
     /// The broker's own batches have none, and may use all of the reserve.
     pub fn with_producer_reserve<T>(
@@ -194,9 +212,9 @@ impl Store {
         result
     }
 
-    /// Charges a producer to the party whose append has raised [`ProducerMemory::payable_appends`].
+    /// Charges a producer to the party whose batch has added it. A producer that the log lacks is free.
     pub fn charge_producer(&mut self, log: LogId, producer_id: i64, account: &Account) {
-        if let Some(table) = &mut self.logs[log].producers {
+        if let Some(table) = self.logs.live(log).and_then(|it| it.producers.as_mut()) {
             table.charge(producer_id, account);
         }
     }

@@ -59,6 +59,10 @@ impl MarkerOnly {
 
 impl Store {
     pub(super) fn add_marker_only(&mut self, log: LogId, producer_id: i64) {
+        if let Some(table) = &mut self.logs[log].producers {
+            table.note_owed(producer_id);
+        }
+
         let memory = &mut self.producer_memory;
         let (used, max) = (memory.producers.used(), memory.producers.max());
         let oldest = memory.marker_only.push(log, producer_id);

@@ -4,6 +4,7 @@ use highwater_base::Timestamp;
 use highwater_base::account::Account;
 use highwater_base::mutants::mutant;
 
+use super::payers::Payment;
 use super::{Producer, ProducerTable, has_open};
 use crate::producer_memory::Footprint;
 use crate::transactions::TRANSACTIONAL_BYTES;
@@ -45,6 +46,22 @@ impl ProducerTable {
             false => PRODUCER_BYTES,
         };
         self.producers.charge(&producer_id, account, bytes as u16);
+    }
+
+    pub(crate) fn is_paid(&self, producer_id: i64) -> bool {
+        let payment = self.producers.payment(&producer_id);
+        payment.is_some_and(Payment::is_made)
+    }
+
+    /// A marker has added the producer, which does not admit it.
+    pub(crate) fn note_owed(&mut self, producer_id: i64) {
+        self.producers.note_owed(&producer_id);
+    }
+
+    /// Whether the table has the producer for more than a marker. An earlier leader may have admitted it.
+    pub(crate) fn has_admitted(&self, producer_id: i64) -> bool {
+        let payment = self.producers.payment(&producer_id);
+        payment.is_some_and(|it| it != Payment::OWED || mutant("M19"))
     }
 
     /// The parties that pay for any of its producers.

@@ -162,6 +162,17 @@ impl ProducerMap {
         }
     }
 
+    pub fn payment(&self, id: &i64) -> Option<Payment> {
+        self.entries.get(id).map(|it| it.payment)
+    }
+
+    /// A marker has just added the producer.
+    pub fn note_owed(&mut self, id: &i64) {
+        if let Some(entry) = self.entries.get_mut(id).filter(|it| !it.payment.is_made()) {
+            entry.payment = Payment::OWED;
+        }
+    }
+
     pub fn payers(&self) -> impl Iterator<Item = &Account> {
         self.payers.accounts()
     }

@@ -5,12 +5,24 @@
 
 use highwater_base::account::{Account, Charge, Resource};
 
-/// What a party has paid for one producer. The default is nothing.
-#[derive(Clone, Copy, Debug, Default)]
+/// What a party has paid for one producer. The default is nothing, as after a restart or on a follower.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Payment {
     /// An index into [`Payers`].
     payer: u16,
     bytes: u16,
+}
+
+impl Payment {
+    /// Also nothing, but a marker has added the producer, so no node has admitted it.
+    pub const OWED: Payment = Payment {
+        payer: u16::MAX,
+        bytes: 0,
+    };
+
+    pub fn is_made(self) -> bool {
+        self.bytes > 0
+    }
 }
 
 /// A charge keeps its index until it ends. The next party then takes its place.
@@ -44,7 +56,7 @@ impl Payers {
     }
 
     pub fn refund(&mut self, payment: Payment) {
-        if payment.bytes == 0 {
+        if !payment.is_made() {
             return;
         }
 

@@ -525,6 +525,27 @@ fn the_first_batch_after_a_marker_costs_as_much_as_that_of_a_new_producer() {
 }
 
 #[test]
+fn the_broker_adds_no_producer_to_the_reserve_for_a_large_party() {
+    let mut world = World::new(limited());
+    let (log, large) = (world.create(partition(0)), party("large"));
+    let [unknown, of_marker, paid_since, of_earlier_leader] = [1001, 1002, 1003, 1004];
+    append_marker(&mut world, log, of_marker, 0);
+    append_marker(&mut world, log, paid_since, 0);
+    world.store.charge_producer(log, paid_since, &large);
+    begin(&mut world, log, of_earlier_leader).unwrap();
+    assert!(world.store.admits_producer(log, unknown, None));
+
+    (0..1000).find(|producer| start_as(&mut world, log, &large, *producer).is_err());
+    let admitted = [unknown, of_marker, paid_since, of_earlier_leader]
+        .map(|producer| world.store.admits_producer(log, producer, Some(&large)));
+    assert_eq!(admitted, [false, false, true, true]);
+
+    let admitted = [Some(&party("small")), None]
+        .map(|account| world.store.admits_producer(log, unknown, account));
+    assert_eq!(admitted, [true, false]);
+}
+
+#[test]
 fn a_known_producer_pays_for_its_first_transaction() {
     let mut world = World::new(limited());
     let (log, user) = (world.create(partition(0)), party("user"));

@@ -1,5 +1,5 @@
 //! What a request waits for before its coordinator sees it: the format of the data directory, the
-//! verification of its transaction, and last a ReadIndex check.
+//! verification of its transaction, room for its producer, and last a ReadIndex check.
 
 use highwater_base::ErrorCode;
 use highwater_base::coordinator::{Output, Ticket};
@@ -26,7 +26,11 @@ impl<C: Coordinator> Host<C> {
                 .and_then(|(_, partition)| Some(self.logs.get(&partition)?.log))
         {
             match cx.guards.access(cx.core, log, claim.producer) {
-                Access::Granted => {}
+                Access::Granted if cx.core.store.is_producer_paid(log, claim.producer.id) => {}
+                Access::Granted => {
+                    let producer_id = claim.producer.id;
+                    return self.admit_producer(cx, (log, producer_id), ticket, request);
+                }
                 Access::Fenced => {
                     return self.reject(ticket, &request, ErrorCode::InvalidProducerEpoch);
                 }
@@ -38,6 +42,33 @@ impl<C: Coordinator> Host<C> {
             }
         }
         self.confirm_first(cx, ticket, request);
+    }
+
+    /// The request's batch may add its producer to the log, so the party needs room for it and pays for it.
+    ///
+    /// The store cannot decide this, because a rejected append would also fail the writes behind it.
+    fn admit_producer(
+        &mut self,
+        cx: &mut HostContext<'_>,
+        (log, producer_id): (LogId, i64),
+        ticket: Ticket,
+        request: C::Request,
+    ) {
+        let account = self.account_of(ticket);
+        if !cx
+            .core
+            .store
+            .admits_producer(log, producer_id, account.as_ref())
+        {
+            return self.reject(ticket, &request, ErrorCode::CoordinatorNotAvailable);
+        }
+
+        // The log knows the producer only once the batch is appended.
+        self.pass_on(cx.now, ticket, request);
+        self.drive(cx);
+        if let Some(account) = &account {
+            cx.core.store.charge_producer(log, producer_id, account);
+        }
     }
 
     fn reject(&mut self, ticket: Ticket, request: &C::Request, code: ErrorCode) {

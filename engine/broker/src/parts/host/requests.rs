@@ -274,11 +274,16 @@ impl<C: Coordinator> Host<C> {
 
     /// Gives the coordinator a request that waits for nothing else.
     pub(super) fn pass_on(&mut self, now: Now, ticket: Ticket, request: C::Request) {
-        let account = match self.pending.get_mut(Key::from_ticket(ticket.0)) {
+        let account = self.account_of(ticket);
+        self.step(now, Input::Request(ticket, request, account));
+    }
+
+    /// The party of a client that is still waiting.
+    pub(super) fn account_of(&mut self, ticket: Ticket) -> Option<Account> {
+        match self.pending.get_mut(Key::from_ticket(ticket.0)) {
             Some(Origin::Client(_, account)) => account.clone(),
             Some(Origin::Call(..)) | None => None,
-        };
-        self.step(now, Input::Request(ticket, request, account));
+        }
     }
 
     pub(super) fn respond(
