@@ -249,26 +249,29 @@ impl Store {
         }
     }
 
-    /// The logs for which only small parties pay, as long as those are a small part of the limit.
+    /// The smallest logs for which only small parties pay, up to a quarter of this core's use.
+    ///
+    /// Such a log can be large all the same, from markers or a restart. It must not expose the others.
     fn spared_logs(&self) -> BTreeSet<LogId> {
         let memory = &self.producer_memory;
+        if memory.producers.is_full() {
+            return BTreeSet::new();
+        }
+
         let small = memory.producers.max() / SMALL_SHARES;
         let is_small = |account: &Account| account.held(Resource::ProducerBytes) < small;
-        let of_small = self.logs.iter().filter_map(|(id, log)| {
-            let mut payers = log.producers.as_ref()?.payers().peekable();
-            (payers.peek().is_some() && payers.all(is_small)).then_some(id)
-        });
-        let logs = BTreeSet::from_iter(of_small);
+        let mut of_small = Vec::from_iter(self.logs.iter().filter_map(|(id, log)| {
+            let table = log.producers.as_ref()?;
+            let is_of_small = table.payers().next().is_some() && table.payers().all(is_small);
+            is_of_small.then(|| (table.footprint().producers, id))
+        }));
+        of_small.sort_unstable();
 
-        let bytes: usize = logs
-            .iter()
-            .map(|log| memory.counted[log.0 as usize].producers)
-            .sum();
-        if bytes <= small.max(memory.producers.own() / 4) && !memory.producers.is_full() {
-            logs
-        } else {
-            BTreeSet::new()
-        }
+        let mut room = small.max(memory.producers.own() / 4);
+        BTreeSet::from_iter(of_small.into_iter().map_while(|(bytes, id)| {
+            room = room.checked_sub(bytes)?;
+            Some(id)
+        }))
     }
 
     fn plan_eviction(&self, now: Now) -> Option<Eviction> {

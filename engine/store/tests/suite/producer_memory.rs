@@ -694,6 +694,30 @@ fn the_largest_party_leaves_the_reserve_to_others_and_is_evicted_first() {
     assert_eq!(world.store.describe_producers(logs[0]).len(), 2);
 }
 
+#[test]
+fn a_log_with_many_unpaid_producers_does_not_expose_a_small_party_to_eviction() {
+    let mut world = World::new(StoreConfig {
+        producer_bytes: NodeLimit::of_one_core(8 * LIMIT),
+        ..test_config()
+    });
+    let [own, mixed, of_large] = [0, 1, 2].map(|index| world.create(partition(index)));
+    start_as(&mut world, own, &party("idle"), 0).unwrap();
+    world.pass_ms(1000);
+    for producer in 1000..1400 {
+        append_marker(&mut world, mixed, producer, 0);
+    }
+    start_as(&mut world, mixed, &party("small"), 1).unwrap();
+    world.pass_ms(61_000);
+
+    let large = party("large");
+    for producer in 2000..2900 {
+        start_as(&mut world, of_large, &large, producer).unwrap();
+        world.pass_ms(10);
+    }
+    assert!(world.store.producer_memory().evicted > 0);
+    assert!(world.append(own, &first_batch(0)).unwrap().duplicate);
+}
+
 /// A log of twelve producers that has just rolled, and whether its second segment has a snapshot.
 fn rolled_with_a_queued_snapshot() -> (World, LogId, impl Fn(&World) -> bool) {
     let mut world = World::new(test_config());
