@@ -141,20 +141,19 @@ impl Store {
 
     /// Updates the allowances after an append.
     pub(crate) fn count_arrival(&mut self, log: LogId, producer_id: i64, arrival: Arrival) {
-        let before = self.producer_memory.producers.own();
         if arrival == Arrival::AddedByMarker {
             self.add_marker_only(log, producer_id);
         }
         self.count_producers(log);
 
-        let memory = &mut self.producer_memory;
+        let table = self.logs[log].producers.as_ref();
         let is_payable = match arrival {
             Arrival::Added | Arrival::FirstBatch => true,
             Arrival::AddedByMarker => false,
             // It grows with its first transaction.
-            Arrival::Known => memory.producers.own() > before,
+            Arrival::Known => table.is_some_and(|it| it.is_underpaid(producer_id)),
         };
-        memory.payable_appends += u64::from(is_payable);
+        self.producer_memory.payable_appends += u64::from(is_payable);
     }
 
     /// Whether another transaction may begin in a log.

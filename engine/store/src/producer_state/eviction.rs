@@ -38,14 +38,25 @@ impl ProducerTable {
         footprint
     }
 
-    /// The party pays for the producer's part of the footprint, until the table forgets the producer.
-    pub(crate) fn charge(&mut self, producer_id: i64, account: &Account) {
+    /// The producer's part of the footprint.
+    fn bytes_of(&self, producer_id: i64) -> u16 {
         let transactions = self.transactions.as_ref();
-        let bytes = match transactions.is_some_and(|it| it.knows(producer_id)) {
-            true => PRODUCER_BYTES + TRANSACTIONAL_BYTES,
-            false => PRODUCER_BYTES,
-        };
-        self.producers.charge(&producer_id, account, bytes as u16);
+        match transactions.is_some_and(|it| it.knows(producer_id)) {
+            true => (PRODUCER_BYTES + TRANSACTIONAL_BYTES) as u16,
+            false => PRODUCER_BYTES as u16,
+        }
+    }
+
+    /// The party pays for the producer until the table forgets it, unless another party does already.
+    pub(crate) fn charge(&mut self, producer_id: i64, account: &Account) {
+        let bytes = self.bytes_of(producer_id);
+        self.producers.charge(&producer_id, account, bytes);
+    }
+
+    /// Whether the producer has grown since a party paid for it.
+    pub(crate) fn is_underpaid(&self, producer_id: i64) -> bool {
+        let payment = self.producers.payment(&producer_id);
+        payment.is_some_and(|it| it.is_made() && it.bytes < self.bytes_of(producer_id))
     }
 
     pub(crate) fn is_paid(&self, producer_id: i64) -> bool {

@@ -154,11 +154,16 @@ impl ProducerMap {
         self.pages.at_mut(position)
     }
 
-    /// The party pays `bytes` for the producer until it is removed. That replaces an earlier payment.
+    /// The producer costs `bytes` until it is removed. The party that has paid for it first goes on paying.
     pub fn charge(&mut self, id: &i64, account: &Account, bytes: u16) {
         if let Some(entry) = self.entries.get_mut(id) {
+            let payer = self
+                .payers
+                .account_of(entry.payment)
+                .unwrap_or(account)
+                .clone();
             self.payers.refund(entry.payment);
-            entry.payment = self.payers.charge(account, bytes);
+            entry.payment = self.payers.charge(&payer, bytes);
         }
     }
 
@@ -265,6 +270,7 @@ mod tests {
                 _ => {
                     let (payer, bytes) = (prng.below(8) as usize, 1 + prng.below(500) as u16);
                     map.charge(&id, &parties[payer], bytes);
+                    let payer = paid.get(&id).map_or(payer, |(first, _)| *first);
                     paid.extend(map.get(&id).map(|_| (id, (payer, usize::from(bytes)))));
                 }
             }

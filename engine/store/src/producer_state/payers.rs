@@ -10,7 +10,7 @@ use highwater_base::account::{Account, Charge, Resource};
 pub(super) struct Payment {
     /// An index into [`Payers`].
     payer: u16,
-    bytes: u16,
+    pub bytes: u16,
 }
 
 impl Payment {
@@ -32,6 +32,11 @@ pub(super) struct Payers(Vec<Option<Charge>>);
 impl Payers {
     pub fn accounts(&self) -> impl Iterator<Item = &Account> {
         self.0.iter().flatten().map(Charge::account)
+    }
+
+    pub fn account_of(&self, payment: Payment) -> Option<&Account> {
+        let charge = self.0.get(usize::from(payment.payer))?.as_ref();
+        charge.filter(|_| payment.is_made()).map(Charge::account)
     }
 
     pub fn charge(&mut self, account: &Account, bytes: u16) -> Payment {

@@ -546,16 +546,22 @@ fn the_broker_adds_no_producer_to_the_reserve_for_a_large_party() {
 }
 
 #[test]
-fn a_known_producer_pays_for_its_first_transaction() {
-    let mut world = World::new(limited());
-    let (log, user) = (world.create(partition(0)), party("user"));
-    start_as(&mut world, log, &user, 1).unwrap();
-    let idempotent = held(&user);
+fn the_party_of_a_known_producer_pays_for_its_first_transaction() {
+    for has_marker in [false, true] {
+        let mut world = World::new(limited());
+        let log = world.create(partition(0));
+        let [first, second] = ["first", "second"].map(party);
+        start_as(&mut world, log, &first, 1).unwrap();
+        let idempotent = held(&first);
+        if has_marker {
+            append_marker(&mut world, log, 1, 0);
+        }
 
-    let batch = transactional_batch(&world, log, 1);
-    append_as(&mut world, log, &user, &batch).unwrap();
-    assert!(held(&user) > idempotent);
-    assert_eq!(held(&user), used(&world));
+        let batch = transactional_batch(&world, log, 1);
+        append_as(&mut world, log, &second, &batch).unwrap();
+        assert!(used(&world) > idempotent);
+        assert_eq!([held(&first), held(&second)], [used(&world), 0]);
+    }
 }
 
 #[test]

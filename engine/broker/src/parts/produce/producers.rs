@@ -1,6 +1,7 @@
 //! Charges a new producer to the party that has sent its first batch.
 //!
-//! The party is looked up only if a batch adds a producer, so the usual append pays nothing for this.
+//! The party is looked up only if a batch adds a producer or begins its first transaction, so the usual
+//! append pays nothing for this.
 
 use highwater_base::account::Account;
 use highwater_store::{AppendError, Appended, Store};
