@@ -239,7 +239,7 @@ impl Store {
                 has_grown = true;
             }
             if has_grown {
-                self.count_arrival(log, stored.producer_id, arrival);
+                self.count_arrival(log, stored, arrival);
             }
         }
         self.group_commit.dirty.push(log);

@@ -140,20 +140,19 @@ impl Store {
     }
 
     /// Updates the allowances after an append.
-    pub(crate) fn count_arrival(&mut self, log: LogId, producer_id: i64, arrival: Arrival) {
+    pub(crate) fn count_arrival(&mut self, log: LogId, header: &BatchHeader, arrival: Arrival) {
+        let producer_id = header.producer_id;
         if arrival == Arrival::AddedByMarker {
             self.add_marker_only(log, producer_id);
+        } else if !header.is_control()
+            && let Some(table) = &mut self.logs[log].producers
+        {
+            table.set_admitted(producer_id, true);
+            // A known producer grows with its first transaction.
+            let is_payable = arrival != Arrival::Known || table.is_underpaid(producer_id);
+            self.producer_memory.payable_appends += u64::from(is_payable);
         }
         self.count_producers(log);
-
-        let table = self.logs[log].producers.as_ref();
-        let is_payable = match arrival {
-            Arrival::Added | Arrival::FirstBatch => true,
-            Arrival::AddedByMarker => false,
-            // It grows with its first transaction.
-            Arrival::Known => table.is_some_and(|it| it.is_underpaid(producer_id)),
-        };
-        self.producer_memory.payable_appends += u64::from(is_payable);
     }
 
     /// Whether another transaction may begin in a log.

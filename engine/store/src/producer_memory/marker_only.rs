@@ -59,13 +59,9 @@ impl MarkerOnly {
 
 impl Store {
     pub(super) fn add_marker_only(&mut self, log: LogId, producer_id: i64) {
-        if let Some(table) = &mut self.logs[log].producers {
-            table.note_owed(producer_id);
-        }
-
-        let memory = &mut self.producer_memory;
-        let (used, max) = (memory.producers.used(), memory.producers.max());
-        let oldest = memory.marker_only.push(log, producer_id);
+        let all = &self.producer_memory.producers;
+        let (used, max) = (all.used(), all.max());
+        let oldest = self.list_marker_only(log, producer_id);
         // Its epochs fence a replaced coordinator, so it stays while there is much room.
         if used <= max / 2 || oldest.is_some_and(|it| self.forget_marker_only(it)) {
             return;
@@ -82,12 +78,20 @@ impl Store {
         }
     }
 
+    /// Returns the oldest listed producer if it has to make room.
+    fn list_marker_only(&mut self, log: LogId, producer_id: i64) -> Option<(LogId, i64)> {
+        if let Some(table) = &mut self.logs[log].producers {
+            table.set_admitted(producer_id, mutant("M19"));
+        }
+        self.producer_memory.marker_only.push(log, producer_id)
+    }
+
     /// The replay of a log brings back the producers that had made room before the restart. They go
     /// however much room there is, because the logs that follow may need it.
     pub(super) fn limit_recovered_marker_only(&mut self, log: LogId) {
         let table = self.logs[log].producers.as_ref();
         for producer_id in table.map(|it| it.marker_only()).unwrap_or_default() {
-            if let Some(oldest) = self.producer_memory.marker_only.push(log, producer_id) {
+            if let Some(oldest) = self.list_marker_only(log, producer_id) {
                 self.forget_marker_only(oldest);
             }
         }

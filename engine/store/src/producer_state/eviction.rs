@@ -64,15 +64,14 @@ impl ProducerTable {
         payment.is_some_and(Payment::is_made)
     }
 
-    /// A marker has added the producer, which does not admit it.
-    pub(crate) fn note_owed(&mut self, producer_id: i64) {
-        self.producers.note_owed(&producer_id);
+    /// A marker does not admit its producer. Any other batch shows that a leader has.
+    pub(crate) fn set_admitted(&mut self, producer_id: i64, is_admitted: bool) {
+        self.producers.set_owed(&producer_id, !is_admitted);
     }
 
-    /// Whether the table has the producer for more than a marker. An earlier leader may have admitted it.
     pub(crate) fn has_admitted(&self, producer_id: i64) -> bool {
         let payment = self.producers.payment(&producer_id);
-        payment.is_some_and(|it| it != Payment::OWED || mutant("M19"))
+        payment.is_some_and(|it| it != Payment::OWED)
     }
 
     /// The parties that pay for any of its producers.
@@ -147,16 +146,20 @@ impl ProducerTable {
         producer.is_some_and(|it| it.count == 0)
     }
 
-    fn is_marker_only(&self, producer: &Producer) -> bool {
+    /// Offset commits have no sequences, so this is also true of a producer between two of them.
+    fn seems_marker_only(&self, producer: &Producer) -> bool {
         let lacks_batches = producer.count == 0 || mutant("M17");
         lacks_batches
             && producer.producer_id >= 0
             && !has_open(self.transactions.as_deref(), producer)
     }
 
-    /// The producers of which the table knows only what their markers say, the longest idle first.
+    /// The producers of which a snapshot keeps only what their markers say, the longest idle first.
     pub(crate) fn marker_only(&self) -> Vec<i64> {
-        let producers = self.producers.values().filter(|it| self.is_marker_only(it));
+        let producers = self
+            .producers
+            .values()
+            .filter(|it| self.seems_marker_only(it));
         let mut idle = Vec::from_iter(producers.map(|it| (it.last_used_ms, it.producer_id)));
         idle.sort_unstable();
         Vec::from_iter(idle.into_iter().map(|(_, producer_id)| producer_id))
@@ -165,7 +168,8 @@ impl ProducerTable {
     /// Returns whether it has forgotten the producer.
     pub(crate) fn forget_if_marker_only(&mut self, producer_id: i64) -> bool {
         let producer = self.producers.get(&producer_id);
-        if !producer.is_some_and(|it| self.is_marker_only(it)) {
+        let is_admitted = self.has_admitted(producer_id) && !mutant("M17");
+        if is_admitted || !producer.is_some_and(|it| self.seems_marker_only(it)) {
             return false;
         }
 

@@ -171,10 +171,13 @@ impl ProducerMap {
         self.entries.get(id).map(|it| it.payment)
     }
 
-    /// A marker has just added the producer.
-    pub fn note_owed(&mut self, id: &i64) {
+    /// Has no effect on a producer that is paid for.
+    pub fn set_owed(&mut self, id: &i64, is_owed: bool) {
         if let Some(entry) = self.entries.get_mut(id).filter(|it| !it.payment.is_made()) {
-            entry.payment = Payment::OWED;
+            entry.payment = match is_owed {
+                true => Payment::OWED,
+                false => Payment::default(),
+            };
         }
     }
 

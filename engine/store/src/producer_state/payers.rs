@@ -14,7 +14,7 @@ pub(super) struct Payment {
 }
 
 impl Payment {
-    /// Also nothing, but a marker has added the producer, so no node has admitted it.
+    /// Also nothing, and the producer still needs admission: the table knows only markers of it.
     pub const OWED: Payment = Payment {
         payer: u16::MAX,
         bytes: 0,

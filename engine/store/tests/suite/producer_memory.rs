@@ -51,6 +51,10 @@ fn transactional_batch(world: &World, log: LogId, producer: i64) -> Vec<u8> {
         .iter()
         .find(|it| it.producer.id == producer)
         .map_or(0, |it| it.last_sequence + 1);
+    transactional_batch_at(producer, sequence)
+}
+
+fn transactional_batch_at(producer: i64, sequence: i32) -> Vec<u8> {
     let mut bytes = Batch::of(1, 1000)
         .by_producer(producer, 0, sequence)
         .bytes();
@@ -491,6 +495,28 @@ fn a_marker_evicts_no_producer_that_has_written_since_its_own() {
     }
     assert_eq!(world.store.producer_status(log, 1000).epoch, -1);
     assert_eq!(world.store.producer_status(log, 1).epoch, 0);
+}
+
+#[test]
+fn a_marker_evicts_no_producer_that_has_committed_offsets_since_its_own() {
+    let (mut world, ..) = filled_with_open_transactions();
+    let (log, producer, now) = (world.create(partition(1)), 5000, world.now);
+    append_marker(&mut world, log, producer, 0);
+    assert!(!world.store.admits_producer(log, producer, None));
+
+    // Nobody pays, as on a follower.
+    let commit = transactional_batch_at(producer, -1);
+    let header = BatchHeader::parse(&commit).expect("valid");
+    let append = |store: &mut Store| store.append(log, now, &header, &commit, None);
+    world.store.with_producer_reserve(None, append).unwrap();
+    append_marker(&mut world, log, producer, 0);
+
+    for other in 1000..1100 {
+        append_marker(&mut world, log, other, 0);
+        world.settle();
+    }
+    assert_eq!(world.store.producer_status(log, 1000).epoch, -1);
+    assert!(world.store.admits_producer(log, producer, None));
 }
 
 #[test]
