@@ -183,15 +183,17 @@ impl Store {
         table.is_some_and(|it| it.is_paid(producer_id))
     }
 
-    /// Whether the broker may write a batch with this producer id for a party. A new producer may use the
-    /// reserve only if the party holds little.
+    /// Whether the broker may write a batch with this producer id for a party.
+    ///
+    /// A new producer counts as the growth of its transaction, so that open transactions can still end.
     #[must_use]
     pub fn admits_producer(&self, log: LogId, producer_id: i64, account: Option<&Account>) -> bool {
         let table = self.logs[log].producers.as_ref();
         let all = &self.producer_memory.producers;
+        let has_room = |it: &Account| it.has_room_in(all, Resource::ProducerBytes, Need::Growth);
         !all.is_tight()
             || table.is_some_and(|it| it.has_admitted(producer_id))
-            || account.is_some_and(|it| it.has_room_in(all, Resource::ProducerBytes, Need::New))
+            || account.is_some_and(has_room)
     }
 
     /// Runs an append that may add a producer although memory is tight, if the party holds little.

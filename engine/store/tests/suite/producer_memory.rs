@@ -551,7 +551,7 @@ fn the_first_batch_after_a_marker_costs_as_much_as_that_of_a_new_producer() {
 }
 
 #[test]
-fn the_broker_adds_no_producer_to_the_reserve_for_a_large_party() {
+fn offset_commits_of_a_large_party_leave_half_of_the_reserve() {
     let mut world = World::new(limited());
     let (log, large) = (world.create(partition(0)), party("large"));
     let [unknown, of_marker, paid_since, of_earlier_leader] = [1001, 1002, 1003, 1004];
@@ -562,6 +562,10 @@ fn the_broker_adds_no_producer_to_the_reserve_for_a_large_party() {
     assert!(world.store.admits_producer(log, unknown, None));
 
     (0..1000).find(|producer| start_as(&mut world, log, &large, *producer).is_err());
+    assert!(world.store.admits_producer(log, unknown, Some(&large)));
+
+    let second = party("second");
+    (2000..3000).find(|producer| start_as(&mut world, log, &second, *producer).is_err());
     let admitted = [unknown, of_marker, paid_since, of_earlier_leader]
         .map(|producer| world.store.admits_producer(log, producer, Some(&large)));
     assert_eq!(admitted, [false, false, true, true]);
