@@ -43,7 +43,7 @@ HOLDING: dict[str, list[Behaviour]] = {
     "SyncGroup": [parking.responses_behind_rebalances, creating.assignments],
     "TxnOffsetCommit": [
         creating.groups_by_transactional_commits, creating.offsets_in_open_transactions,
-        creating.commits_for_many_groups,
+        creating.commits_for_many_groups, creating.abandoned_commits,
     ],
 }
 

@@ -10,9 +10,10 @@ from dataclasses import dataclass, field
 from kit.messages import Message, errors, values
 from kit.protocol import Error
 from kit.records import record_batch
+from kit.waiting import until
 
 from . import requests
-from .client import RETRIED, Client, concurrently
+from .client import RETRIED, TIMEOUT_S, Client, concurrently
 from .requests import METADATA, Producer, Request
 from .scenario import scenario
 from .stage import EVENTS, PARTITIONS, Stage
@@ -333,6 +334,30 @@ def commits_for_many_groups(stage: Stage) -> Iterator[str]:
     yield f"{created}, {used:.0%} of producer_memory_bytes"
     assert NEARLY_ALL <= used < 0.99, f"they have filled {used:.0%} of producer_memory_bytes"
     assert set(created.rejections) == {Error.COORDINATOR_NOT_AVAILABLE}, str(created)
+
+
+@scenario("producer_bytes")
+def abandoned_commits(stage: Stage) -> Iterator[str]:
+    """Each client leaves while the node verifies its commit. No producer may stay unpaid."""
+    name, count = "careless", 100
+
+    def unpaid() -> int:
+        metrics = stage.metrics()
+        used = metrics.total("bound_used", 'bound="producer_memory_bytes"')
+        return used - metrics.total("party_held", 'resource="producer_bytes"')
+
+    with stage.connect(stage.users[0]) as client:
+        for number in range(count):
+            response = client.ask(requests.init_producer(f"{name}-{number}"))
+            producer = Producer(response, f"{name}-{number}")
+            client.ask(producer.add_group(name))
+            commit = producer.commit(name, requests.offsets(EVENTS))
+            with stage.connect(stage.users[0]) as leaving:
+                leaving.begin(commit)
+        client.ask(commit)
+    yield f"{count} commits were abandoned"
+
+    until(lambda: unpaid() <= 0, lambda: f"a party for {unpaid()} bytes", TIMEOUT_S, 0.2)
 
 
 @scenario("transactional_ids", sets=FEW_IDS)

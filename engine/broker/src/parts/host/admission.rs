@@ -7,6 +7,7 @@ use highwater_base::transaction::ProducerEpoch;
 use highwater_store::LogId;
 
 use super::{Coordinator, Host};
+use crate::base::slab::Key;
 use crate::core::format;
 use crate::parts::host::HostContext;
 use crate::policies::guards::Access;
@@ -55,11 +56,13 @@ impl<C: Coordinator> Host<C> {
         request: C::Request,
     ) {
         let account = self.account_of(ticket);
-        if !cx
+        let has_room = cx
             .core
             .store
-            .admits_producer(log, producer_id, account.as_ref())
-        {
+            .admits_producer(log, producer_id, account.as_ref());
+        // Nobody would pay for a client that has left during the verification.
+        let has_left = self.pending.get_mut(Key::from_ticket(ticket.0)).is_none();
+        if !has_room || has_left {
             return self.reject(ticket, &request, ErrorCode::CoordinatorNotAvailable);
         }
 
