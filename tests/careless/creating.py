@@ -332,7 +332,7 @@ def commits_for_many_groups(stage: Stage) -> Iterator[str]:
     created = create(stage, 700, script, RETRIED - {Error.COORDINATOR_NOT_AVAILABLE})
     used = stage.metrics().used_share("producer_memory_bytes")
     yield f"{created}, {used:.0%} of producer_memory_bytes"
-    assert NEARLY_ALL <= used < 0.99, f"they have filled {used:.0%} of producer_memory_bytes"
+    assert NEARLY_ALL <= used < 0.98, f"they have filled {used:.0%} of producer_memory_bytes"
     assert set(created.rejections) == {Error.COORDINATOR_NOT_AVAILABLE}, str(created)
 
 

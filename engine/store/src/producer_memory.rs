@@ -105,6 +105,12 @@ impl ProducerMemory {
         }
     }
 
+    /// Whether even a party that holds everything may grow.
+    fn has_half_of_reserve(&self) -> bool {
+        let (used, max) = (self.producers.used(), self.producers.max());
+        Need::Growth.is_admitted(max, used, max)
+    }
+
     /// A core with a small share does not give up active producers for the idle ones of another core.
     fn is_overfull(&self) -> bool {
         self.producers.is_full() && self.producers.is_above_even_share()
@@ -185,13 +191,14 @@ impl Store {
 
     /// Whether the broker may write a batch with this producer id for a party.
     ///
-    /// A new producer counts as the growth of its transaction, so that open transactions can still end.
+    /// Any party may use the first half of the reserve for that, so that its open transactions can end.
+    /// The second half is for parties that hold little.
     #[must_use]
     pub fn admits_producer(&self, log: LogId, producer_id: i64, account: Option<&Account>) -> bool {
         let table = self.logs[log].producers.as_ref();
         let all = &self.producer_memory.producers;
-        let has_room = |it: &Account| it.has_room_in(all, Resource::ProducerBytes, Need::Growth);
-        !all.is_tight()
+        let has_room = |it: &Account| it.has_room_in(all, Resource::ProducerBytes, Need::New);
+        self.producer_memory.has_half_of_reserve()
             || table.is_some_and(|it| it.has_admitted(producer_id))
             || account.is_some_and(has_room)
     }

@@ -23,6 +23,7 @@ mod ledger;
 mod lending;
 mod log;
 mod preallocation;
+mod producer_charges;
 mod producer_memory;
 mod reads;
 mod recovery;
