@@ -36,6 +36,8 @@ const REPORT_INTERVAL_MS: u64 = 60_000;
 const MANY_ABORTED: usize = 1000;
 /// A party is small below the limit divided by this.
 const SMALL_SHARES: usize = 128;
+/// Any party may commit offsets up to this part of the limit. Markers alone can take it to 95%.
+const COMMITS_UPTO_PERCENT: usize = 96;
 
 /// Heap bytes of producer state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -103,12 +105,6 @@ impl ProducerMemory {
         if is_urgent || self.check_at_ns == u64::MAX && self.needs_checks() {
             self.check_at_ns = 0;
         }
-    }
-
-    /// Whether even a party that holds everything may grow.
-    fn has_half_of_reserve(&self) -> bool {
-        let (used, max) = (self.producers.used(), self.producers.max());
-        Need::Growth.is_admitted(max, used, max)
     }
 
     /// A core with a small share does not give up active producers for the idle ones of another core.
@@ -191,14 +187,14 @@ impl Store {
 
     /// Whether the broker may write a batch with this producer id for a party.
     ///
-    /// Any party may use the first half of the reserve for that, so that its open transactions can end.
-    /// The second half is for parties that hold little.
+    /// Any party may use a part of the reserve for that, so that its open transactions can end.
+    /// The rest is for parties that hold little.
     #[must_use]
     pub fn admits_producer(&self, log: LogId, producer_id: i64, account: Option<&Account>) -> bool {
         let table = self.logs[log].producers.as_ref();
         let all = &self.producer_memory.producers;
         let has_room = |it: &Account| it.has_room_in(all, Resource::ProducerBytes, Need::New);
-        self.producer_memory.has_half_of_reserve()
+        all.used() < all.max() / 100 * COMMITS_UPTO_PERCENT
             || table.is_some_and(|it| it.has_admitted(producer_id))
             || account.is_some_and(has_room)
     }

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use highwater_base::BatchHeader;
+use highwater_base::account::Need;
 use highwater_base::allowance::NodeLimit;
 use highwater_base::mutants::mutant;
 
@@ -67,7 +68,7 @@ impl Store {
         }
 
         // The rest of the reserve is for parties that hold little, so here not even the list may grow.
-        if !self.producer_memory.has_half_of_reserve() && !mutant("M18") {
+        if !Need::Growth.is_admitted(max, used, max) && !mutant("M18") {
             for _ in 0..SEARCHED_MAX {
                 let oldest = self.producer_memory.marker_only.pop_earlier();
                 if oldest.is_none_or(|it| self.forget_marker_only(it)) {

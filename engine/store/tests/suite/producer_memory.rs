@@ -403,21 +403,24 @@ fn an_abort_does_not_admit_a_rejected_producer() {
 }
 
 #[test]
-fn offset_commits_of_a_large_party_leave_half_of_the_reserve() {
+fn offset_commits_of_a_large_party_use_a_part_of_the_reserve() {
     let mut world = World::new(limited());
     let (log, large) = (world.create(partition(0)), party("large"));
     let [unknown, of_marker, paid_since, of_earlier_leader] = [1001, 1002, 1003, 1004];
-    append_marker(&mut world, log, of_marker, 0);
     append_marker(&mut world, log, paid_since, 0);
     world.store.charge_producer(log, paid_since, &large);
     begin(&mut world, log, of_earlier_leader).unwrap();
     assert!(world.store.admits_producer(log, unknown, None));
 
     (0..1000).find(|producer| start_as(&mut world, log, &large, *producer).is_err());
+    let of_aborts = world.create(partition(1));
+    (3000..3100).for_each(|producer| append_marker(&mut world, of_aborts, producer, 0));
+    assert!(used(&world) > LIMIT * 95 / 100);
     assert!(world.store.admits_producer(log, unknown, Some(&large)));
 
     let second = party("second");
     (2000..3000).find(|producer| start_as(&mut world, log, &second, *producer).is_err());
+    append_marker(&mut world, log, of_marker, 0);
     let admitted = [unknown, of_marker, paid_since, of_earlier_leader]
         .map(|producer| world.store.admits_producer(log, producer, Some(&large)));
     assert_eq!(admitted, [false, false, true, true]);
