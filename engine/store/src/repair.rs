@@ -366,11 +366,14 @@ impl Store {
     fn take_back_in(&mut self, now: Now, repair: &mut Repair) -> Result<Step, DiskError> {
         let stable = self.stable_end(repair.log);
         let state = &mut self.logs[repair.log];
-        if !state.take_back_in(now.wall_ms, repair) {
+        let Some(arrivals) = state.take_back_in(now.wall_ms, repair) else {
             // Retention has taken the segment meanwhile.
             return Err(DiskError::NotFound);
-        }
+        };
         self.count_producers(repair.log);
+        for (header, arrival) in &arrivals {
+            self.count_arrival(repair.log, header, *arrival);
+        }
 
         let event = self.stable_end_event(repair.log, stable);
         self.outbox.events.extend(event);

@@ -78,6 +78,16 @@ impl Store {
         }
     }
 
+    /// A log that is reset gets its leader's producers, and this core has listed none of them.
+    pub(crate) fn count_received_producers(&mut self, log: LogId) {
+        self.count_producers(log);
+
+        let table = self.logs[log].producers.as_ref();
+        for producer_id in table.map(|it| it.marker_only()).unwrap_or_default() {
+            self.add_marker_only(log, producer_id);
+        }
+    }
+
     /// Returns the oldest listed producer if it has to make room.
     fn list_marker_only(&mut self, log: LogId, producer_id: i64) -> Option<(LogId, i64)> {
         if let Some(table) = &mut self.logs[log].producers {

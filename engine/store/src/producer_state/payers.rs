@@ -14,7 +14,7 @@ pub(super) struct Payment {
 }
 
 impl Payment {
-    /// Also nothing, and the producer still needs admission: the table knows only markers of it.
+    /// Also nothing, and the producer still needs admission: it is listed as one that has only markers.
     pub const OWED: Payment = Payment {
         payer: u16::MAX,
         bytes: 0,

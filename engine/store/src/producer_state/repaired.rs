@@ -4,7 +4,7 @@ use highwater_base::limits::PRODUCERS_PER_PARTITION_MAX;
 use highwater_base::{BatchHeader, Offset, Timestamp};
 
 use super::undo::Before;
-use super::{Producer, ProducerBatch, ProducerTable};
+use super::{Arrival, Producer, ProducerBatch, ProducerTable};
 
 impl Producer {
     /// Puts a batch at its place in the window, unless it is there or too old for it.
@@ -22,11 +22,14 @@ impl Producer {
 impl ProducerTable {
     /// Notes a committed batch that a repair has brought. Later ones that are not committed are taken back
     /// and noted again behind it, so that a truncation leaves it known.
-    pub fn note_found_again(&mut self, header: &BatchHeader, now_ms: Timestamp) {
+    pub fn note_found_again(&mut self, header: &BatchHeader, now_ms: Timestamp) -> Arrival {
         let (id, base) = (header.producer_id, Offset(header.base_offset));
         match ProducerBatch::of(header, base).filter(|_| self.producers.contains_key(&id)) {
-            Some(batch) => self.insert_committed(id, batch),
-            None => _ = self.note(header, base, now_ms),
+            Some(batch) => {
+                self.insert_committed(id, batch);
+                Arrival::Known
+            }
+            None => self.note(header, base, now_ms),
         }
     }
 

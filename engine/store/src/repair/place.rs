@@ -14,9 +14,13 @@ use highwater_base::{BatchHeader, Epoch, Offset, Timestamp};
 use super::Repair;
 use crate::index::{IndexEntry, SparseIndex};
 use crate::log::{Hole, Log, LogEnd};
+use crate::producer_state::Arrival;
 use crate::segment::{FileState, HEADER_BLOCK_BYTES, Segment, Stage, block_ceil, block_floor};
 use crate::stretch::Boundary;
 use crate::transactions::Event;
+
+/// The idempotent batches of a repair, in their order.
+type Arrivals = Vec<(BatchHeader, Arrival)>;
 
 /// Where batches are missing.
 #[derive(Clone, Copy, Debug)]
@@ -196,17 +200,16 @@ impl Log {
         is_written && file.state == FileState::Ready
     }
 
-    /// The batches of a repair are on disk. False when their segment is gone.
-    pub(super) fn take_back_in(&mut self, now_ms: Timestamp, repair: &Repair) -> bool {
+    /// The batches of a repair are on disk. Returns what they have made of their producers, or `None` when
+    /// their segment is gone.
+    pub(super) fn take_back_in(&mut self, now_ms: Timestamp, repair: &Repair) -> Option<Arrivals> {
         let (place, end) = (&repair.place, repair.end());
         let before = self
             .segments
             .partition_point(|it| it.base_offset < place.at.1);
         let before = before.checked_sub(1).map(|at| self.segments[at].log_end());
         let interval_bytes = self.config.index_interval_bytes;
-        let Some(segment) = self.segments.at_base(place.segment_base) else {
-            return false;
-        };
+        let segment = self.segments.at_base(place.segment_base)?;
         // Filled from its end, a hole leaves the corrupt bytes of deleted batches before this one.
         let mut holes = segment.hole_positions.iter();
         if place.at.1 <= place.start && holes.any(|hole| hole.0 < place.at.0) {
@@ -230,12 +233,12 @@ impl Log {
             self.ends.relocate(LogEnd { offset, ..before }, now);
         }
         self.epochs.note(place.epoch, place.at.1);
-        self.replay_producers(repair, now_ms);
+        let arrivals = self.replay_producers(repair, now_ms);
         self.holes.fill(place.at.1, end.1);
         self.note_hole_behind(place.segment_base, end);
         self.positions = Default::default();
         self.note_committed();
-        true
+        Some(arrivals)
     }
 
     /// What is still missing begins behind what was filled.
@@ -255,7 +258,8 @@ impl Log {
     }
 
     /// Producers whose last batches recovery did not find are known by them again.
-    fn replay_producers(&mut self, repair: &Repair, now_ms: Timestamp) {
+    fn replay_producers(&mut self, repair: &Repair, now_ms: Timestamp) -> Arrivals {
+        let mut arrivals = Vec::new();
         for (header, marker) in repair
             .headers
             .iter()
@@ -265,7 +269,7 @@ impl Log {
             let producers = self.producers.get_or_insert_default();
             // A table that an append has created since the last commit knows no committed end yet.
             producers.commit(self.ends.committed().offset);
-            producers.note_found_again(header, now_ms);
+            arrivals.push((*header, producers.note_found_again(header, now_ms)));
             let is_new = self
                 .holes
                 .unreplayed()
@@ -277,6 +281,7 @@ impl Log {
                 producers.note_event(event);
             }
         }
+        arrivals
     }
 }
 

@@ -134,6 +134,7 @@ impl Store {
             table.saved.note(start);
             table.commit(start);
             *producers = Some(Box::new(table));
+            self.count_received_producers(log);
         }
     }
 }

@@ -338,6 +338,34 @@ fn replayed_markers_evict_no_producer_that_may_retry() {
 }
 
 #[test]
+fn the_markers_that_a_reset_brings_are_limited() {
+    let mut leader = World::new(test_config());
+    let log = leader.create(partition(0));
+    for producer in 0..300 {
+        append_marker(&mut leader, log, producer, 0);
+        leader.settle();
+    }
+    let state = leader.store.export_producers(log, Offset(300));
+    assert!(used(&leader) > LIMIT);
+
+    let mut world = World::new(limited());
+    let log = world.store.create(PartitionSpec {
+        quorum: Quorum::OfSeveral,
+        ..partition(0)
+    });
+    let (to, state) = ((Offset(300), Epoch(0)), state.expect("committed"));
+    world
+        .store
+        .reset_with_producers(world.now, log, to, &state)
+        .unwrap();
+    // Each step of a reset begins at the end of a turn.
+    (0..8).for_each(|_| world.settle());
+    assert!(world.store.is_reset_to(log, Offset(300)));
+    let percent = used(&world) * 100 / LIMIT;
+    assert!((45..=55).contains(&percent), "{percent}%");
+}
+
+#[test]
 fn no_marker_is_forgotten_while_half_of_the_limit_is_free() {
     let mut world = World::new(limited());
     let log = world.create(partition(0));

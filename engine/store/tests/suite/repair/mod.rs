@@ -2,6 +2,7 @@
 //! and wherever a crash comes in between.
 
 mod log_start;
+mod markers;
 
 use std::collections::BTreeMap;
 
