@@ -341,10 +341,10 @@ impl Partition {
                         .into_offset()
                         .expect("a transaction deletes no offset")
                 });
-                for key in &records.keys {
-                    self.pending_offsets.begin_write(key);
+                let pending = Vec::from_iter(records.keys.into_iter().zip(offsets));
+                for (key, offset) in &pending {
+                    self.pending_offsets.begin_write(key, offset);
                 }
-                let pending = records.keys.into_iter().zip(offsets).collect();
                 (Vec::new(), Some(Transactional::Offsets(producer, pending)))
             }
             None => {

@@ -36,6 +36,8 @@ pub(crate) struct PendingOffsets {
     by_producer: BTreeMap<i64, BTreeSet<RecordKey>>,
     /// How many transactional records of a key are not committed yet.
     writing: BTreeMap<RecordKey, usize>,
+    /// Their memory. Otherwise a slow disk would admit commits beyond the limit.
+    writing_bytes: usize,
     /// The memory of each producer's offsets until its marker, and the sum.
     bytes_by_producer: BTreeMap<i64, usize>,
     bytes: usize,
@@ -48,9 +50,13 @@ pub(crate) struct PendingOffsets {
 /// A pending offset in both tables, without its texts.
 const PENDING_OFFSET_BYTES: usize = 640;
 
+fn pending_bytes(key: &RecordKey, offset: &StoredOffset) -> usize {
+    PENDING_OFFSET_BYTES + key.group().len() + offset.metadata.len()
+}
+
 impl PendingOffsets {
     pub fn heap_bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.writing_bytes
     }
 
     pub fn new_groups(&self) -> usize {
@@ -71,7 +77,7 @@ impl PendingOffsets {
             .or_default()
             .insert(key.clone())
         {
-            let bytes = PENDING_OFFSET_BYTES + key.group().len() + offset.metadata.len();
+            let bytes = pending_bytes(&key, &offset);
             *self.bytes_by_producer.entry(producer).or_default() += bytes;
             self.bytes += bytes;
             if let Some(charges) = self.charges.get_mut(&producer) {
@@ -119,7 +125,8 @@ impl PendingOffsets {
             )
     }
 
-    pub fn begin_write(&mut self, key: &RecordKey) {
+    pub fn begin_write(&mut self, key: &RecordKey, offset: &StoredOffset) {
+        self.writing_bytes += pending_bytes(key, offset);
         *self.writing.entry(key.clone()).or_default() += 1;
     }
 
@@ -128,7 +135,8 @@ impl PendingOffsets {
         let Transactional::Offsets(_, offsets) = write else {
             return;
         };
-        for (key, _) in offsets {
+        for (key, offset) in offsets {
+            self.writing_bytes -= pending_bytes(key, offset);
             let count = self.writing.get_mut(key).expect("its write has begun");
             *count -= 1;
             if *count == 0 {

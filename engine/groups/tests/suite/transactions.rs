@@ -11,10 +11,7 @@ const PRODUCER: ProducerEpoch = ProducerEpoch::new(1, 0);
 /// The offset in a response with UNSTABLE_OFFSET_COMMIT.
 const UNSTABLE: i64 = -1;
 
-/// Offset 1 is committed, and 2 is pending.
-fn pending() -> World {
-    let mut world = World::new(config());
-    world.commit("", -1, 1);
+fn commit_of_offset_2() -> GroupRequest {
     let GroupRequest::Commit(commit) = commit_request("", -1, 2) else {
         unreachable!()
     };
@@ -23,7 +20,14 @@ fn pending() -> World {
         producer: PRODUCER,
         protocol: Protocol::V1,
     };
-    world.answer_to(GroupRequest::CommitInTransaction(claim, commit));
+    GroupRequest::CommitInTransaction(claim, commit)
+}
+
+/// Offset 1 is committed, and 2 is pending.
+fn pending() -> World {
+    let mut world = World::new(config());
+    world.commit("", -1, 1);
+    world.answer_to(commit_of_offset_2());
     world
 }
 
@@ -45,6 +49,22 @@ fn ends_with(world: &mut World, outcome: Outcome, offset: i64) {
     assert_eq!(world.fetch(), offset);
     world.restart();
     assert_eq!(world.fetch(), offset);
+}
+
+#[test]
+fn an_offset_counts_as_memory_while_it_is_written() {
+    let used = |world: &World| world.coordinator.memory.bytes.own();
+    let mut world = World::new(config());
+    world.commit("", -1, 1);
+    let before = used(&world);
+
+    world.send(commit_of_offset_2());
+    assert!(!world.in_flight.is_empty());
+    let while_written = used(&world);
+    assert!(while_written > before);
+
+    world.flush();
+    assert_eq!(used(&world), while_written);
 }
 
 #[test]
