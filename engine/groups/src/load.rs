@@ -173,7 +173,7 @@ impl Partition {
                 };
                 match record.value.map(StoredOffset::decode).transpose() {
                     Ok(Some(stored)) if let Some(producer) = producer => self.apply_transactional(
-                        Transactional::Offsets(producer, vec![(key(), stored)]),
+                        Transactional::Offsets(producer, vec![(key(), stored)], None),
                     ),
                     Ok(stored) => {
                         let is_tombstone = stored.is_none();

@@ -342,10 +342,8 @@ impl Partition {
                         .expect("a transaction deletes no offset")
                 });
                 let pending = Vec::from_iter(records.keys.into_iter().zip(offsets));
-                for (key, offset) in &pending {
-                    self.pending_offsets.begin_write(key, offset);
-                }
-                (Vec::new(), Some(Transactional::Offsets(producer, pending)))
+                let write = self.pending_offsets.begin_write(producer, pending);
+                (Vec::new(), Some(write))
             }
             None => {
                 self.note_changes(id, &records.keys, records.values);
@@ -429,8 +427,8 @@ impl Partition {
                 self.note_last(|| key.clone());
                 self.pending_offsets.supersede(|| key.clone());
             }
-            if let Some(transactional) = pending.transactional.take() {
-                self.pending_offsets.end_write(&transactional);
+            if let Some(mut transactional) = pending.transactional.take() {
+                self.pending_offsets.end_write(&mut transactional);
                 self.apply_transactional(transactional);
             }
             settled.push((id, pending));
@@ -440,12 +438,11 @@ impl Partition {
 
     /// This write and all later ones are given up. Returns them, the last first.
     pub(crate) fn give_up(&mut self, write: WriteId) -> Vec<PendingWrite> {
-        let given_up = Vec::from_iter(std::iter::from_fn(|| self.writes.pop_failed(write)));
-        for pending in &given_up {
-            pending
-                .transactional
-                .iter()
-                .for_each(|it| self.pending_offsets.end_write(it));
+        let mut given_up = Vec::from_iter(std::iter::from_fn(|| self.writes.pop_failed(write)));
+        for pending in &mut given_up {
+            if let Some(transactional) = &mut pending.transactional {
+                self.pending_offsets.end_write(transactional);
+            }
             self.update_slots(&pending.keys, SlotUpdate::GiveUp(write));
         }
         given_up

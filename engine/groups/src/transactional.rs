@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::ErrorCode;
-use highwater_base::account::Account;
+use highwater_base::account::{Account, Charge, Resource};
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::{Marker, Outcome};
 
@@ -23,8 +23,8 @@ use highwater_base::coordinator::Phase;
 /// A transactional batch.
 #[derive(Debug)]
 pub(crate) enum Transactional {
-    /// With the producer id.
-    Offsets(i64, Vec<(RecordKey, StoredOffset)>),
+    /// With the producer id, and what its party pays until the batch is durable or has failed.
+    Offsets(i64, Vec<(RecordKey, StoredOffset)>, Option<Charge>),
     Marker(Marker),
 }
 
@@ -125,16 +125,32 @@ impl PendingOffsets {
             )
     }
 
-    pub fn begin_write(&mut self, key: &RecordKey, offset: &StoredOffset) {
-        self.writing_bytes += pending_bytes(key, offset);
-        *self.writing.entry(key.clone()).or_default() += 1;
+    /// Counts offsets that are not durable yet, for the node and for the producer's party.
+    pub fn begin_write(
+        &mut self,
+        producer: i64,
+        offsets: Vec<(RecordKey, StoredOffset)>,
+    ) -> Transactional {
+        let mut bytes = 0;
+        for (key, offset) in &offsets {
+            bytes += pending_bytes(key, offset);
+            *self.writing.entry(key.clone()).or_default() += 1;
+        }
+        self.writing_bytes += bytes;
+
+        // The write has its own charge, because an earlier marker may end those of the producer.
+        let payer = self.charges.get(&producer).map(GroupCharges::account);
+        let charge = payer.map(|it| it.charge(Resource::GroupBytes, bytes));
+        Transactional::Offsets(producer, offsets, charge)
     }
 
     /// A write is committed, or has failed.
-    pub fn end_write(&mut self, write: &Transactional) {
-        let Transactional::Offsets(_, offsets) = write else {
+    pub fn end_write(&mut self, write: &mut Transactional) {
+        let Transactional::Offsets(_, offsets, charge) = write else {
             return;
         };
+        *charge = None;
+
         for (key, offset) in offsets {
             self.writing_bytes -= pending_bytes(key, offset);
             let count = self.writing.get_mut(key).expect("its write has begun");
@@ -198,7 +214,7 @@ impl Partition {
     /// The next committed batch of the log is this one.
     pub(crate) fn apply_transactional(&mut self, batch: Transactional) {
         match batch {
-            Transactional::Offsets(producer, offsets) => {
+            Transactional::Offsets(producer, offsets, _) => {
                 for (key, offset) in offsets {
                     self.pending_offsets.add(producer, key, offset);
                 }

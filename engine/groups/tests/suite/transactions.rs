@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use highwater_base::ErrorCode;
+use highwater_base::account::{Accounts, Party, Resource};
 use highwater_base::transaction::{Claim, Marker, Outcome, ProducerEpoch, Protocol};
-use highwater_groups::GroupRequest;
+use highwater_groups::{GroupRequest, Ticket};
 
 use crate::harness::{World, commit_of, commit_request, config, identity};
 
@@ -65,6 +67,30 @@ fn an_offset_counts_as_memory_while_it_is_written() {
 
     world.flush();
     assert_eq!(used(&world), while_written);
+}
+
+#[test]
+fn a_party_pays_for_an_offset_while_it_is_written() {
+    for fails in [false, true] {
+        let account = Accounts::of_one_core().of(Party::Principal("shop".into()));
+        let mut world = World::new(config());
+        let (payer, mut out) = (Some(account.clone()), Vec::new());
+        world
+            .coordinator
+            .handle_for(payer, world.now, Ticket(0), commit_of_offset_2(), &mut out);
+        world.take(out);
+        let while_written = account.held(Resource::GroupBytes);
+        assert!(while_written > 0);
+        assert_eq!(while_written, world.coordinator.memory.bytes.own());
+
+        if fails {
+            world.fail(ErrorCode::KafkaStorageError);
+            assert_eq!(account.held(Resource::GroupBytes), 0);
+        } else {
+            world.flush();
+            assert_eq!(account.held(Resource::GroupBytes), while_written);
+        }
+    }
 }
 
 #[test]
