@@ -1,13 +1,46 @@
-//! A Kafka-protocol client with TLS, every SASL mechanism and every codec.
+//! A Kafka-protocol client: producer, consumer and admin for users who count microseconds.
 //!
-//! It re-exports `highwater-client-core`, in which each of those is a feature. The README is a guide
-//! with examples.
+//! Most programs use `async_api`, with the feature `tokio`. A thread that must never sleep uses `polling`.
+//!
+//! Both rest on two layers. The state machines ([`connection`], [`metadata`], [`producer`], [`consumer`],
+//! [`group`], [`calls`]) are handed bytes and the time and hand out requests; they know no socket, clock,
+//! thread or random source, so every sequence of events can be tested exactly. The `driver` runs them on
+//! one thread, with monoio or with tokio.
+//!
+//! The README of `highwater-client` is a guide with examples, and this crate's lists the features.
 
 #![forbid(unsafe_code)]
 
-pub use highwater_client_core::*;
+pub mod address;
+#[cfg(feature = "tokio")]
+pub mod async_api;
+pub mod calls;
+#[cfg(feature = "driver")]
+pub mod config;
+pub mod connection;
+pub mod consumer;
+mod deprecated;
+#[cfg(feature = "driver")]
+pub mod driver;
+pub mod error;
+#[doc(hidden)]
+pub mod file;
+pub mod group;
+pub mod metadata;
+pub mod partitioner;
+#[cfg(feature = "polling")]
+pub mod polling;
+pub mod producer;
+mod properties;
+pub mod record;
+pub mod security;
+mod spares;
+#[cfg(feature = "tokio")]
+pub mod threaded;
 
-/// Compiles the examples of the guide, which uses every API.
-#[cfg(all(doctest, feature = "monoio", feature = "polling", feature = "tokio"))]
-#[doc = include_str!("../README.md")]
-struct Guide;
+pub use error::{ClientError, ErrorKind};
+pub use highwater_base::ErrorCode;
+pub use highwater_base::transaction::{Isolation, Outcome, Protocol as TransactionProtocol};
+pub use highwater_wire::compression::Codec;
+pub use metadata::MetadataCache;
+pub use record::{FetchedRecord, RecordToSend};
