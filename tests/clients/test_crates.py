@@ -12,7 +12,7 @@ from packager import VERSION
 pytestmark = [pytest.mark.full, pytest.mark.computing, pytest.mark.timeout(3600)]
 
 CRATES = [f"highwater-{name}" for name in
-          ("base", "wire", "security", "tls", "gssapi", "http", "client-core", "client")]
+          ("base", "wire", "security", "tls", "gssapi", "http", "client")]
 OPTIONAL = ("aws-lc-sys", "rustls", "libloading", "ureq", "zstd-sys")
 PROGRAM = """
 use highwater_client::async_api::{Client, Start};
@@ -53,23 +53,23 @@ def unpacked():
         yield directory
 
 
-@pytest.mark.parametrize("crate", ["highwater-client-core", "highwater-client"])
-def test_a_project_builds_from_the_packages(args, unpacked, crate):
-    project = unpacked / f"uses-{crate}"
+@pytest.mark.parametrize("features", ["lean", "default"])
+def test_a_project_builds_from_the_packages(args, unpacked, features):
+    is_lean = features == "lean"
+    project = unpacked / f"uses-{features}"
     (project / "src").mkdir(parents=True)
     (project / "src" / "main.rs").write_text(PROGRAM)
     (project / "Cargo.toml").write_text("\n".join([
         '[package]\nname = "outside"\nedition = "2024"\n[workspace]\n[dependencies]',
         'tokio = { version = "1", features = ["macros", "rt"] }',
-        f'[dependencies.highwater-client]\npackage = "{crate}"\nversion = "{VERSION}"',
-        'default-features = false\nfeatures = ["tokio"]\n[patch.crates-io]',
+        f'[dependencies.highwater-client]\nversion = "{VERSION}"\nfeatures = ["tokio"]',
+        f'default-features = {"false" if is_lean else "true"}\n[patch.crates-io]',
         *(f'{it} = {{ path = "../{it}-{VERSION}" }}' for it in CRATES),
     ]))
-    is_lean = crate.endswith("core")
 
     tree = cargo("tree", "--prefix=none", "--edges=normal", cwd=project)
     packages = {line.split()[0] for line in tree.splitlines()}
-    print(f"{crate}: {len(packages) - 1} packages")
+    print(f"{features}: {len(packages) - 1} packages")
     assert packages & {*OPTIONAL} == (set() if is_lean else {*OPTIONAL})
 
     with either_broker.highwater(args.binary) as address:
@@ -82,4 +82,5 @@ def test_a_project_builds_from_the_packages(args, unpacked, crate):
     "", "driver", "polling", "monoio", "tokio", "tls", "scram", "kerberos", "oauth", "zstd",
 ])
 def test_each_feature_builds_alone(feature):
-    cargo("clippy", "--package=highwater-client-core", f"--features={feature}", "--", "-Dwarnings")
+    cargo("clippy", "--package=highwater-client", "--no-default-features", f"--features={feature}",
+          "--", "-Dwarnings")

@@ -7,7 +7,7 @@
 //! thread or random source, so every sequence of events can be tested exactly. The `driver` runs them on
 //! one thread, with monoio or with tokio.
 //!
-//! The README of `highwater-client` is a guide with examples, and this crate's lists the features.
+//! The README is a guide with examples, and lists the features.
 
 #![forbid(unsafe_code)]
 
@@ -44,3 +44,8 @@ pub use highwater_base::transaction::{Isolation, Outcome, Protocol as Transactio
 pub use highwater_wire::compression::Codec;
 pub use metadata::MetadataCache;
 pub use record::{FetchedRecord, RecordToSend};
+
+/// Compiles the examples of the guide, which uses every API.
+#[cfg(all(doctest, feature = "monoio", feature = "polling", feature = "tokio"))]
+#[doc = include_str!("../README.md")]
+struct Guide;

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use highwater_client_core::async_api::{Client, OffsetSpec, Start};
+use highwater_client::async_api::{Client, OffsetSpec, Start};
 
 use crate::Outcome;
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use highwater_client_core::polling::{Producer, SendError};
+use highwater_client::polling::{Producer, SendError};
 
 use crate::Outcome;
 

@@ -95,9 +95,8 @@ pub const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("highwater-c", &["highwater-client"]),
-    ("highwater-client", &["highwater-client-core"]),
     (
-        "highwater-client-core",
+        "highwater-client",
         &[
             "highwater-http",
             "highwater-gssapi",
@@ -252,7 +251,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     ("highwater-floor", &[]),
     (
         "highwater-perf-clients",
-        &["highwater-client-core", "highwater-wire"],
+        &["highwater-client", "highwater-wire"],
     ),
     ("highwater-schemas", &["highwater-base", "highwater-client"]),
     ("highwater-bench-report", &[]),

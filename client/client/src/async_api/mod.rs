@@ -4,8 +4,8 @@
 //! any executor. Each producer, consumer and worker has its own connections on that thread.
 //!
 //! ```no_run
-//! use highwater_client_core::ClientError;
-//! use highwater_client_core::async_api::{Client, Start};
+//! use highwater_client::ClientError;
+//! use highwater_client::async_api::{Client, Start};
 //!
 //! async fn run() -> Result<(), ClientError> {
 //!     let client = Client::connect("127.0.0.1:9092").await?;

@@ -7,7 +7,7 @@
 //! ends with it. A TLS handshake and a SCRAM login take a few milliseconds of the caller's CPU.
 //!
 //! ```no_run
-//! use highwater_client_core::polling::{Producer, SendError};
+//! use highwater_client::polling::{Producer, SendError};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let mut producer = Producer::new("127.0.0.1:9092")?;
