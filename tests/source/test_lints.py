@@ -1,16 +1,15 @@
 """Formats, lints, types and licences."""
 
-import re
-import shutil
-
 import pytest
 
-from kit import commands, machine
+from kit import machine
 from kit.binary import ROOT
 from source.programs import IDLE, run
 from suite import needs
 
 pytestmark = pytest.mark.middle
+
+BREAKS = "### Breaking changes in the Rust client"
 
 
 @pytest.mark.default
@@ -43,20 +42,14 @@ def test_licences():
 @pytest.mark.computing
 @pytest.mark.needs(needs.SEMVER_CHECKS, needs.Commit(needs.LAST_RELEASE))
 def test_client_api():
-    with machine.directory("client-api") as copy:
-        # The tool does not follow a re-export into another crate, so the core takes the name.
-        files = commands.output("git", "ls-files", cwd=ROOT)
-        commands.output("sh", "-c", f"tar -cf - -T - | tar -xf - -C {copy}", stdin=files, cwd=ROOT)
-        facade, core = copy / "client" / "client", copy / "client" / "core"
-        shutil.copytree(core / "src", facade / "src", dirs_exist_ok=True)
-        manifest = (core / "Cargo.toml").read_text().replace("-client-core", "-client")
-        default = re.search(r"(?m)^default = .*", (facade / "Cargo.toml").read_text())[0]
-        (facade / "Cargo.toml").write_text(manifest.replace("[features]", f"[features]\n{default}"))
-
-        release = copy / "release"
+    """A break needs a version that allows it, or a new section of the changelog under `BREAKS`."""
+    with machine.directory("client-api") as directory:
+        release = directory / "release"
         run("git clone --quiet --shared --no-checkout .", release)
         run("git -C", release, "checkout", "--quiet", needs.LAST_RELEASE)
-        # Without --release-type, a step from 0.1 to 0.2 would allow every change.
-        run(f"{IDLE} cargo semver-checks --package highwater-client --all-features",
-            "--release-type=minor", f"--manifest-path={facade / 'Cargo.toml'}",
+
+        before, now = ((it / "CHANGELOG.md").read_text().count(BREAKS) for it in (release, ROOT))
+        # Without --release-type, the tool allows what the two versions allow.
+        declared = ["--release-type=major"] if now > before else []
+        run(f"{IDLE} cargo semver-checks --package highwater-client --all-features", *declared,
             f"--baseline-root={release / 'client' / 'client'}")
