@@ -1,1 +1,0 @@
-../../../deploy/compose/compose-secure.yaml
