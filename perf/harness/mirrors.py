@@ -164,7 +164,8 @@ def compare(bench: Bench, source: Any, distance: Relay, records: int) -> list[Li
 
 
 def measure(bench: Bench, options: Namespace) -> list[Line]:
-    subprocess.run([sys.executable, "-c", "from harness import java; java.fetch()"],
+    python = ["env", f"PYTHONPATH={ROOT / 'tests'}", sys.executable]
+    subprocess.run([*python, "-c", "from harness import java; java.fetch()"],
                    cwd=ROOT / "examples", check=True)
     fetch()
     with (machine.directory("source", Path("/dev/shm")) as path, Relay() as distance,

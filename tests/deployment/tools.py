@@ -27,7 +27,8 @@ class BareDebian(needs.Downloads):
     def provide(self) -> None:
         # mmdebstrap needs root, which this process may lack.
         code = "from packager import debian; debian.bare_system(debian.SUITE)"
-        packages.run([*needs.ROOT_USER.wrapper(), sys.executable, "-Bc", code], cwd=ROOT / "tests")
+        python = ["env", f"PYTHONPATH={ROOT / 'tests'}", sys.executable]
+        packages.run([*needs.ROOT_USER.wrapper(), *python, "-Bc", code], cwd=ROOT / "deploy")
 
 
 KUBERNETES, OLDEST_KUBERNETES = (

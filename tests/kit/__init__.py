@@ -32,6 +32,6 @@ Checks and the machine:
     refused_calls   a seccomp filter that refuses a system call
     packages        what has to be installed first
 
-Directories whose programs use it have a link `kit` to this one, because Python looks for modules in
-a program's own directory. Tests are beside each file.
+A program elsewhere puts `tests` on `sys.path` before it imports the kit, as `scripts/cluster` does.
+Tests are beside each file.
 """

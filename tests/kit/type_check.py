@@ -9,6 +9,8 @@ from kit import environments
 from kit.binary import ROOT, target_dir
 
 UNTYPED = ROOT / "tests" / "source" / "untyped-python.txt"
+# Their packages are imported from other folders too.
+SHARED = (ROOT / "tests", ROOT / "deploy")
 
 
 def typed(sources: Iterable[Path]) -> list[Path]:
@@ -32,7 +34,7 @@ def passes(sources: Iterable[Path], roots: Sequence[Path]) -> bool:
     codes = [
         subprocess.run(
             [*command, *(path.relative_to(root) for path in paths)], cwd=root, check=False,
-            env=os.environ | {"MYPYPATH": str(root)},
+            env=os.environ | {"MYPYPATH": os.pathsep.join(map(str, (root, *SHARED)))},
         ).returncode
         for root, paths in by_root.items()
     ]

@@ -6,7 +6,7 @@ import pytest
 
 # Most assertions are in helper modules, which pytest would not make show their values.
 PACKAGES = [path.parent.name for path in Path(__file__).parents[1].glob("*/__init__.py")]
-pytest.register_assert_rewrite(*(name for name in PACKAGES if name != "suite"), "harness")
+pytest.register_assert_rewrite(*(it for it in PACKAGES if it != "suite"), "harness", "packager")
 
 pytest_plugins = [
     "suite.selection", "suite.resuming", "suite.conditions", "suite.fixtures", "suite.logs",
