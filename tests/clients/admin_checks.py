@@ -7,8 +7,8 @@ Beside what data_checks.py needs a client's broker offers `describe`, `delete`, 
 
 import time
 
-from clients.checks import END, START, Record, compressible, equal, eventually, expect
-from clients.checks import numbered, verify
+from clients.checks import END, START, CallFailed, Record, compressible, equal, eventually, expect
+from clients.checks import numbered, rejected_with, verify
 
 UNKNOWN_TOPIC, OFFSET_OUT_OF_RANGE, TOO_LARGE, INVALID_TOPIC = 3, 1, 10, 17
 TOPIC_EXISTS, INVALID_PARTITIONS, INVALID_CONFIG = 36, 37, 40
@@ -21,31 +21,31 @@ def checks(broker):
         topic = f"{broker.prefix}-never-created"
         unknown = UNKNOWN_TOPIC
         if not broker.DESCRIBE_CREATES:
-            equal(broker.error_code(lambda: broker.describe(topic)), unknown, "describe")
-        equal(broker.error_code(lambda: broker.delete(topic)), unknown, "delete")
-        equal(broker.error_code(lambda: broker.grow(topic, 3)), unknown, "create partitions")
+            rejected_with(broker.error_code(lambda: broker.describe(topic)), unknown, "describe")
+        rejected_with(broker.error_code(lambda: broker.delete(topic)), unknown, "delete")
+        rejected_with(broker.error_code(lambda: broker.grow(topic, 3)), unknown, "grow")
         broker.consumer_is_told(topic, unknown)
 
     def invalid_topic():
         for name in ("bad/name", "bad name", "..", "x" * 250):
             code = broker.error_code(lambda name=name: broker.create_named(name))
-            equal(code, INVALID_TOPIC, f"create {name[:20]!r}")
+            rejected_with(code, INVALID_TOPIC, f"create {name[:20]!r}")
         if broker.PRODUCE_NAMES_INVALID_TOPIC:
             code = broker.error_code(lambda: broker.produce("bad/name", numbered(1)))
-            equal(code, INVALID_TOPIC, "produce")
+            rejected_with(code, INVALID_TOPIC, "produce")
 
     def too_large():
         topic = broker.create("too-large", max_message_bytes="20000")
         big = [Record(0, None, compressible(40_000))]
         code = broker.error_code(lambda: broker.produce(topic, big))
-        equal(code, TOO_LARGE, "error code")
+        rejected_with(code, TOO_LARGE, "error code")
         broker.produce(topic, numbered(1))
         verify(broker.read(topic), numbered(1))
 
     def topic_exists():
         broker.create("topic-exists")
         code = broker.error_code(lambda: broker.create("topic-exists"))
-        equal(code, TOPIC_EXISTS, "error code")
+        rejected_with(code, TOPIC_EXISTS, "error code")
 
     def describe_topic():
         topic = broker.create("describe-topic", partitions=3)
@@ -53,6 +53,8 @@ def checks(broker):
         equal([one.id for one in partitions], [0, 1, 2], "partitions")
         brokers = broker.brokers()
         for one in partitions:
+            if one.leader in (None, -1):
+                raise CallFailed(f"partition {one.id}: LEADER_NOT_AVAILABLE")
             expect(set(one.replicas) <= brokers, f"{one.replicas} are not among {brokers}")
             expect(one.leader in one.replicas, "leader is not a replica")
             expect(one.leader in one.isr, "leader not in sync")
@@ -77,14 +79,14 @@ def checks(broker):
         equal(broker.configs_of(topic)["retention.ms"].value, "7200000", "the config left alone")
         big = [Record(0, None, compressible(40_000))]
         code = broker.error_code(lambda: broker.produce(topic, big))
-        equal(code, TOO_LARGE, "above the new limit")
+        rejected_with(code, TOO_LARGE, "above the new limit")
         broker.alter(topic, "max.message.bytes", None)
         eventually(lambda: limit() == default, "back at the default")
         broker.produce(topic, big)
         code = broker.error_code(lambda: broker.alter(topic, "retention.ms", "soon"))
-        equal(code, INVALID_CONFIG, "a value that is no number")
+        rejected_with(code, INVALID_CONFIG, "a value that is no number")
         code = broker.error_code(lambda: broker.alter(topic, "no.such.config", "1"))
-        equal(code, INVALID_CONFIG, "a name that does not exist")
+        rejected_with(code, INVALID_CONFIG, "a name that does not exist")
 
     def create_partitions():
         topic = broker.create("create-partitions")
@@ -95,7 +97,7 @@ def checks(broker):
         broker.produce(topic, records[3:])
         verify(broker.read(topic, range(4)), records)
         code = broker.error_code(lambda: broker.grow(topic, 2))
-        equal(code, INVALID_PARTITIONS, "fewer than there are")
+        rejected_with(code, INVALID_PARTITIONS, "fewer than there are")
 
     def list_offsets():
         topic = broker.create("list-offsets", partitions=3)
@@ -121,12 +123,9 @@ def checks(broker):
         eventually(lambda: broker.list_offset(topic, START).offset == 12, "earliest is 12")
         verify(broker.read(topic), numbered(20)[12:], first_offset=12)
         code = broker.error_code(lambda: broker.read(topic, offset=3))
-        expect(
-            code == OFFSET_OUT_OF_RANGE,
-            f"reading a deleted offset: error code {code}",
-        )
+        rejected_with(code, OFFSET_OUT_OF_RANGE, "reading a deleted offset")
         code = broker.error_code(lambda: broker.delete_records(topic, 21))
-        equal(code, OFFSET_OUT_OF_RANGE, "deleting beyond the end")
+        rejected_with(code, OFFSET_OUT_OF_RANGE, "deleting beyond the end")
         broker.produce(topic, numbered(1, prefix="after"))
         expected = numbered(20)[12:] + numbered(1, prefix="after")
         verify(broker.read(topic), expected, first_offset=12)

@@ -16,7 +16,7 @@ from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from aiokafka.structs import OffsetAndMetadata
 
 from clients.aiokafka_admin import AdminRequests
-from clients.checks import END, START, TIMEOUT_S, Read, equal, expect
+from clients.checks import END, IS_DISTURBED, START, TIMEOUT_S, Read, equal, expect
 from clients.group_checks import SESSION_MS
 from kit.secure_clients import reach
 
@@ -127,7 +127,7 @@ class Broker(AdminRequests):
 
     def produce(self, topic, records, acks="all", codec="none", largest=None):
         """Sends all, then waits; returns [(partition, offset)], raises on any delivery error."""
-        config = {"acks": int(acks) if acks.isdigit() else acks}
+        config = {"acks": int(acks) if acks.isdigit() else acks, "enable_idempotence": IS_DISTURBED}
         if codec != "none":
             config["compression_type"] = codec
         if largest is not None:

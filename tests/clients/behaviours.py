@@ -96,6 +96,8 @@ LIMITS |= {
 
 # What no group shows whose coordinator and members lose their connections.
 QUIET = ("group-cooperative", "group-static")
+# Records that are acknowledged without the replicas may be lost with their leader.
+UNREPLICATED = ("acks-0", "acks-1")
 
 # The subset for CI: one behaviour of each kind.
 QUICK = (

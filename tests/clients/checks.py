@@ -1,7 +1,8 @@
 """What the Python clients share: running checks, reporting them, and comparing records.
 
-A check is a function without arguments that raises on failure, raises Skip when the client
-cannot show it, and may return a note. Each outcome is one JSON line on stdout.
+A check is a function without arguments that may return a note. It raises AssertionError for a wrong
+result, and Skip when the client cannot show it. Any other exception is a failed call. Each outcome
+is one JSON line on stdout, as `program.py` describes.
 """
 
 import argparse
@@ -16,6 +17,8 @@ from kit.waiting import until
 
 # Longest wait for any single answer; a healthy broker on loopback needs milliseconds.
 TIMEOUT_S = 20
+# Whether nodes come and go. README.md says what the programs then do differently.
+IS_DISTURBED = "DISTURBED" in os.environ
 
 # The value of `large-record`. With its batch around it this is a little more than brokers and
 # clients allow by default, so both are told to allow twice as much. `program.py` hands it to the
@@ -40,6 +43,10 @@ class Skip(Exception):
     """The client cannot show this here; the message says why."""
 
 
+class CallFailed(Exception):
+    """A call has failed, and the client's library did not raise an exception of its own."""
+
+
 def arguments(description):
     parser = argparse.ArgumentParser(description=description)
     parser.add_argument("--bootstrap", required=True, metavar="HOST:PORT")
@@ -56,9 +63,20 @@ def run_all(names, functions):
             note = functions[name]()
         except Skip as reason:
             status, note = "skip", str(reason)
-        except Exception:  # a check may fail in any way; the report says which
-            status, note = "fail", traceback.format_exc()
+        except Exception as error:  # each client has errors of its own
+            if has_wrong_result(error):
+                status, note = "fail", traceback.format_exc()
+            else:
+                status, note = "error", repr(error)
+                traceback.print_exc()
         print(json.dumps({"check": name, "status": status, "note": note}), flush=True)
+
+
+def has_wrong_result(error):
+    """A call that fails while a check closes its clients must not hide what the check found."""
+    while error and not isinstance(error, AssertionError):
+        error = error.__context__
+    return error is not None
 
 
 def delete_own_topics(broker):
@@ -83,6 +101,12 @@ def expect(condition, message):
 
 def equal(actual, expected, what):
     expect(actual == expected, f"{what}: got {short(actual)}, expected {short(expected)}")
+
+
+def rejected_with(code, expected, what):
+    """A call that has to be rejected may also fail for another reason, as any call may."""
+    if code != expected:
+        raise CallFailed(f"{what}: got error {code}, expected error {expected}")
 
 
 def short(value):

@@ -11,7 +11,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from clients.checks import START, TIMEOUT_S, Read, equal, expect
+from clients.checks import IS_DISTURBED, START, TIMEOUT_S, Read, equal, expect
 from clients.confluent_admin import AdminRequests
 from kit.secure_clients import properties
 
@@ -66,6 +66,7 @@ class Broker(AdminRequests):
 
         # A linger keeps what is sent together in one batch; flush does not wait it out.
         config = {"acks": acks, "compression.type": codec, "linger.ms": 50}
+        config["enable.idempotence"] = IS_DISTURBED
         if largest is not None:
             config["message.max.bytes"] = largest
         producer = Producer(self.config(**config))
@@ -126,7 +127,8 @@ class Broker(AdminRequests):
         try:
             asked = [TopicPartition(topic, 0, timestamp)]
             (found,) = consumer.offsets_for_times(asked, timeout=TIMEOUT_S)
-            equal(found.error, None, f"error for timestamp {timestamp}")
+            if found.error is not None:
+                raise KafkaException(found.error)
             return found.offset
         finally:
             consumer.close()

@@ -7,8 +7,9 @@ A client's broker offers `create`, `partitions_of`, `produce`, `produce_idempote
 import contextlib
 import time
 
-from clients.checks import END, LARGE_RECORD_BYTES, START, TIMEOUT_S, Record, compressible
-from clients.checks import equal, expect, incompressible, numbered, verify, verify_compacted
+from clients.checks import END, IS_DISTURBED, LARGE_RECORD_BYTES, START, TIMEOUT_S, Record
+from clients.checks import compressible, equal, expect, incompressible, numbered, rejected_with
+from clients.checks import verify, verify_compacted
 
 KIB = 1024
 PARKED_MS = 3000
@@ -118,7 +119,8 @@ def checks(broker):
                 read += consumer.poll(20)
             waited_ms = (time.monotonic() - produced) * 1000
             verify(read, after, first_offset=10)
-            expect(waited_ms < PARKED_MS / 2, f"the parked fetch slept on for {waited_ms:.0f} ms")
+            is_prompt = waited_ms < PARKED_MS / 2
+            expect(is_prompt or IS_DISTURBED, f"the parked fetch slept on for {waited_ms:.0f} ms")
 
     def from_timestamp(codec="none"):
         def check():
@@ -143,7 +145,7 @@ def checks(broker):
         topic = broker.create("offset-out-of-range")
         broker.produce(topic, numbered(5))
         code = broker.error_code(lambda: broker.read(topic, offset=1000))
-        equal(code, OFFSET_OUT_OF_RANGE, "error code")
+        rejected_with(code, OFFSET_OUT_OF_RANGE, "error code")
         read = broker.read(topic, offset=1000, reset="earliest")
         verify(read, numbered(5))
 

@@ -15,17 +15,29 @@ AWAY_S, BETWEEN_KILLS_S = 0.5, 4
 # A group's new coordinator begins all sessions anew, as Kafka's does: with changes in closer order
 # a member that has crashed would never be missed.
 BETWEEN_CHANGES_S = 4
+# A check that has run for this long is left in peace, because endless failovers may starve a group.
+# So a check that still misses a record at its deadline has found a fault.
+DISTURBED_S = 6
 
 
 @contextlib.contextmanager
-def repeating(one_round, cluster):
-    """Runs rounds in a thread. At the end it finishes the last one, and raises any failure."""
+def repeating(one_round, cluster, needs_calm):
+    """Runs rounds in a thread. At the end it finishes the last one, and raises any failure.
+
+    While `needs_calm()` is true, the next step of a round waits.
+    """
     ending = threading.Event()
+
+    def pause(seconds):
+        # A whole pause follows the calm, or the next step would always meet the start of a retry.
+        while not ending.wait(seconds) and needs_calm():
+            while needs_calm() and not ending.wait(0.1):
+                pass
 
     def repeat():
         number = 0
         while not ending.is_set():
-            one_round(cluster, number, ending.wait)
+            one_round(cluster, number, pause)
             number += 1
 
     with ThreadPoolExecutor(1) as pool:

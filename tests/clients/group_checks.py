@@ -15,7 +15,7 @@ import threading
 import time
 from collections import namedtuple
 
-from clients.checks import TIMEOUT_S, equal, expect, numbered, verify
+from clients.checks import TIMEOUT_S, equal, expect, numbered, rejected_with, verify
 
 # What a broker's `group` answers: None where the group does not exist, else this. The members
 # are one sorted list of owned partitions each.
@@ -96,7 +96,8 @@ def read_until(member, count):
     read = []
     deadline = time.monotonic() + TIMEOUT_S
     while len(read) < count:
-        expect(time.monotonic() < deadline, f"only {len(read)} of {count} records")
+        if time.monotonic() > deadline:
+            raise AssertionError(f"only {len(read)} of {count} records; it owns {member.owned()}")
         read += member.poll(100)
     return read
 
@@ -207,7 +208,7 @@ def offsets(broker):
         with joined_and_read(broker, "reset-offsets") as (topic, member):
             member.commit(topic, 10)
             code = broker.error_code(lambda: broker.reset(topic, topic, 2))
-            equal(code, UNKNOWN_MEMBER_ID, "resetting a group that has members")
+            rejected_with(code, UNKNOWN_MEMBER_ID, "resetting a group that has members")
         for offset in (2, 7):
             broker.reset(topic, topic, offset)
             equal(broker.committed(topic, topic), (offset, ""), "reset")
@@ -249,11 +250,11 @@ def requests(broker):
         with joined_and_read(broker, "delete-group") as (topic, member):
             member.commit(topic, 10)
             code = broker.error_code(lambda: broker.delete_group(topic))
-            equal(code, NON_EMPTY_GROUP, "a group that has members")
+            rejected_with(code, NON_EMPTY_GROUP, "a group that has members")
         broker.delete_group(topic)
         expect(topic not in broker.groups(), "listed after deletion")
         code = broker.error_code(lambda: broker.delete_group(topic))
-        equal(code, GROUP_ID_NOT_FOUND, "deleting it again")
+        rejected_with(code, GROUP_ID_NOT_FOUND, "deleting it again")
         resumes(broker, topic, 0)
 
     return {

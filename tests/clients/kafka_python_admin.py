@@ -7,7 +7,7 @@ from kafka.admin import AlterConfigOp, ConfigResource, ConfigResourceType
 from kafka.admin._configs import ConfigSourceType
 from kafka.structs import OffsetAndMetadata
 
-from clients.checks import Config, Listed, Partition, equal
+from clients.checks import CallFailed, Config, Listed, Partition, equal
 from clients.group_checks import Group
 
 # alter_configs and delete_groups answer with the text or the name of an error.
@@ -126,7 +126,8 @@ class AdminRequests:
 
     def group(self, name):
         found = self.admin.describe_groups([name])[name]
-        equal(found["error"], None, "error of the description")
+        if found["error"] is not None:
+            raise CallFailed(f"describing the group: {found['error']}")
         members = [owned_by(one["member_assignment"]) for one in found["members"]]
         state = (found["group_state"], found["protocol_type"], found["protocol_data"])
         return Group(*state, members)

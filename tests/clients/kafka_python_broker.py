@@ -11,7 +11,7 @@ from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssi
 from kafka.coordinator.assignors.range import RangePartitionAssignor
 from kafka.structs import OffsetAndMetadata
 
-from clients.checks import END, START, TIMEOUT_S, Read, equal, expect
+from clients.checks import END, IS_DISTURBED, START, TIMEOUT_S, Read, equal, expect
 from clients.group_checks import SESSION_MS
 from clients.kafka_python_admin import AdminRequests
 from kit.secure_clients import reach
@@ -149,7 +149,7 @@ class Broker(AdminRequests):
 
     def produce(self, topic, records, acks="all", codec="none", largest=None):
         """Sends all, then waits; returns [(partition, offset)], raises on any delivery error."""
-        config = {"acks": int(acks) if acks.isdigit() else acks, "enable_idempotence": False}
+        config = {"acks": int(acks) if acks.isdigit() else acks, "enable_idempotence": IS_DISTURBED}
         # Without idempotence a retry, as after a change of leader, is overtaken by later requests.
         config["max_in_flight_requests_per_connection"] = 1
         if codec != "none":

@@ -14,7 +14,7 @@ from pathlib import Path
 from clients import kcat_groups
 from clients.checks import LARGE_RECORD_BYTES, TIMEOUT_S, Read, Record, Skip, arguments
 from clients.checks import compressible, delete_own_topics, equal, expect, incompressible, numbered
-from clients.checks import eventually, run_all, verify, verify_compacted
+from clients.checks import IS_DISTURBED, CallFailed, eventually, run_all, verify, verify_compacted
 from clients.confluent_groups import GroupBroker
 
 KIB = 1024
@@ -31,17 +31,21 @@ class Kcat:
     def run(self, *words, stdin=b"", fails=False):
         """Runs kcat; returns (stdout, stderr) as bytes and text; checks whether it failed."""
         words = [str(word) for word in words]
+        if IS_DISTURBED and "-P" in words:
+            words[:0] = ["-X", "enable.idempotence=true"]
         command = ["kcat", "-b", self.bootstrap, *SOON, *words]
         try:
             done = subprocess.run(
                 command, input=stdin, capture_output=True, timeout=TIMEOUT_S, check=False
             )
         except subprocess.TimeoutExpired as late:
+            # A kcat that counts records waits for ever if one is lost.
             said = (late.stderr or b"nothing").decode(errors="replace")
             raise AssertionError(f"kcat {' '.join(words)}: no end; it said: {said}") from None
         errors = done.stderr.decode(errors="replace")
-        if (done.returncode != 0) != fails:
-            raise AssertionError(f"kcat {' '.join(words)}: exit {done.returncode}: {errors}")
+        if done.returncode != 0 and not fails:
+            raise CallFailed(f"kcat {' '.join(words)}: exit {done.returncode}: {errors}")
+        expect(done.returncode != 0 or not fails, f"kcat {' '.join(words)}: no error: {errors}")
         return done.stdout, errors
 
     def topic(self, name):
@@ -69,6 +73,12 @@ class Kcat:
         start = ["-X", "auto.offset.reset=earliest"]
         stdout, _ = self.run("-q", "-f", FORMAT, *start, *options, "-G", group, topic)
         return parse(stdout)
+
+
+def rejected(log, *reasons):
+    """As `rejected_with`, for what kcat has said when it failed."""
+    if not any(reason in log for reason in reasons):
+        raise CallFailed(f"kcat said: {log}")
 
 
 def parse(output):
@@ -209,7 +219,8 @@ def checks(kcat, broker, scratch):
             line = consumer.stderr.readline().decode()
             if line.startswith("% Reading configuration"):
                 line = consumer.stderr.readline().decode()
-            expect("Reached end of topic" in line, f"kcat said: {line!r}")
+            if "Reached end of topic" not in line:
+                raise CallFailed(f"kcat said: {line!r}")
             after = numbered(10, prefix="after")
             kcat.produce(topic, after)
             stdout, _ = consumer.communicate(timeout=TIMEOUT_S)
@@ -240,18 +251,18 @@ def checks(kcat, broker, scratch):
         kcat.produce(topic, numbered(5))
         strict = ["-X", "topic.auto.offset.reset=error"]
         _, log = kcat.run("-C", "-t", topic, "-p", 0, "-o", 1000, "-e", *strict, fails=True)
-        expect("Offset out of range" in log, f"kcat said: {log}")
+        rejected(log, "Offset out of range")
 
     def unknown_topic():
         topic = kcat.topic("never-created")
         _, log = kcat.run("-C", "-t", topic, "-o", "beginning", "-e", fails=True)
-        expect("Unknown topic or partition" in log, f"kcat said: {log}")
+        rejected(log, "Unknown topic or partition")
 
     def invalid_topic():
         _, log = kcat.run("-P", "-t", "bad/name", stdin=b"x\n", fails=True)
         # Where the refusal came before kcat produced, it says so in fewer words.
         words = ("Invalid topic", "Failed to produce message (1 bytes): Local: Unknown topic")
-        expect(any(said in log for said in words), f"kcat said: {log}")
+        rejected(log, *words)
 
     def too_large():
         topic = broker.create("too-large")
@@ -260,7 +271,7 @@ def checks(kcat, broker, scratch):
         large.write_bytes(incompressible(2 * KIB * KIB))
         allowed = ["-X", f"message.max.bytes={4 * KIB * KIB}"]
         _, log = kcat.produce_file(topic, large, *allowed, fails=True)
-        expect("Message size too large" in log, f"kcat said: {log}")
+        rejected(log, "Message size too large")
         verify(kcat.read(topic, partition=0), numbered(1))
 
     def commit_async():
@@ -320,7 +331,9 @@ def transactions(kcat: Kcat, broker: GroupBroker) -> str:
     kcat.produce(topic, numbered(5), "-X", f"transactional.id={topic}")
     earlier.close()
     eventually(lambda: kcat.read(topic, partition=0), "the commit is visible")
-    verify(kcat.read(topic, partition=0), numbered(5), first_offset=2)
+    read = kcat.read(topic, partition=0)
+    # A new coordinator may write a marker again, which takes an offset.
+    verify(read, numbered(5), first_offset=read[0].offset if IS_DISTURBED and read else 2)
     return "without offsets: kcat commits none in a transaction"
 
 

@@ -1,13 +1,23 @@
-"""Runs a client's program, which takes names of behaviours and prints one JSON line for each."""
+"""Runs a client's program, which takes names of behaviours and prints one JSON line for each.
+
+The line has the behaviour's name in `check`, a `note`, and one of these as `status`:
+
+    ok      the client has shown the behaviour
+    skip    the client cannot show it
+    error   a call of the client's library has failed or hangs, so the check has no result
+    fail    a result was wrong, or did not arrive in time
+"""
 
 import contextlib
 import json
 import os
+import re
 import secrets
 import signal
 import subprocess
 import sys
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 import pytest
@@ -22,6 +32,13 @@ from suite import needs
 CHECK_LIMIT_S = 60
 # The start of the name of every topic that a program creates.
 PREFIX = "interop"
+# While nodes come and go a call may fail, as with any cluster: most clients leave it to the
+# application to ask for topics and groups again.
+RETRIES = 3
+# With these errors a library reports that records are lost, which is a wrong result.
+LOSS = re.compile(r"out.?of.?range|outside the range|truncat|data.?loss|lost records", re.I)
+# Every program ends with this code if it cannot connect.
+CANNOT_START = 1
 NEEDS = {
     "kcat": (needs.KCAT,),
     "java": needs.JAVA,
@@ -69,17 +86,35 @@ class Program:
 
     def check(self, behaviour: str) -> None:
         """Passes, skips or fails as the program reports."""
-        while behaviour not in self.results:
-            self.planned = self.planned or [behaviour]
-            self._read_next()
-
-        status, note = self.results[behaviour]
+        status, note = self._result_of(behaviour)
         if status == "skip":
             pytest.skip(f"a limit of {self.client}: {note}")
         assert status == "ok", note
 
+    def check_with_retries(self, behaviour: str, recover: Callable[[], object]) -> None:
+        """As `check`, but runs it again on new topics after a failed call and `recover`."""
+        for _ in range(RETRIES):
+            status, note = self._result_of(behaviour)
+            if status != "error" or LOSS.search(note or ""):
+                break
+            print("retrying after", note)
+            del self.results[behaviour]
+            recover()
+        self.check(behaviour)
+
+    def running_s(self) -> float:
+        """For how long the current process has run; 0 if there is none."""
+        return time.monotonic() - self.started if self.process else 0
+
+    def _result_of(self, behaviour: str) -> tuple[str, str | None]:
+        while behaviour not in self.results:
+            self.planned = self.planned or [behaviour]
+            self._read_next()
+        return self.results[behaviour]
+
     def _start(self) -> None:
         words = ["--bootstrap", self.bootstrap, "--prefix", f"{PREFIX}-{secrets.token_hex(4)}"]
+        self.started = time.monotonic()
         self.process = subprocess.Popen(
             [*command_of(self.client), *words, "--checks", ",".join(self.planned)],
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True, start_new_session=True,
@@ -90,12 +125,15 @@ class Program:
     def _read_next(self) -> None:
         if not self.process:
             self._start()
+        assert self.process
 
         name = self.planned.pop(0)
         line = self.output.wait_for(lambda line: json.loads(line)["check"] == name, CHECK_LIMIT_S)
         if not line:
             why = "has ended" if self.output.ended else f"has run for {CHECK_LIMIT_S} s"
-            self.results[name] = "fail", f"{self.client} {why} without a result"
+            has_crashed = self.output.ended and self.process.wait() != CANNOT_START
+            status = "fail" if has_crashed else "error"
+            self.results[name] = status, f"{self.client} {why} without a result"
             self.close()
             return
 

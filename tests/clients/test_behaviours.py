@@ -14,11 +14,10 @@ import pytest
 from clients import behaviours, compacted, disturbances, install
 from clients.behaviours import CLIENTS, COMPACTED, LOG_VERIFY
 from clients.either_broker import SETTINGS, TimelyHighwater
-from clients.program import CHECK_LIMIT_S, NEEDS, PREFIX, Program
-from kit import commands, kafka, machine
+from clients.program import NEEDS, PREFIX, Program
+from kit import commands, machine, procedures
 from kit.cluster import Cluster
 from kit.secure_clients import METHODS, ClientCluster
-from kit.waiting import until
 from suite import needs
 
 IN_CI = ("confluent", "kafka-python", "aiokafka", "java")
@@ -35,9 +34,6 @@ SETUPS = {
     "oauth": ("confluent", "java"),
 }
 DISTURBANCES = {"kills": disturbances.kill_next, "changes": disturbances.change_members}
-# While nodes come and go a call may fail, as with any cluster: most clients leave it to the
-# program to ask for topics and groups again, and a producer without idempotence doubles records.
-RETRIES_WHILE_DISTURBED = 3
 # With KIP-848 the broker sets what classic members set themselves.
 SESSIONS = ("group_consumer_session_timeout_ms=6000", "group_consumer_heartbeat_interval_ms=300")
 
@@ -49,7 +45,7 @@ def cases(setup, client):
     for name in behaviours.owed_by(client):
         if setup == "consumer" and name not in behaviours.OF_GROUPS:
             continue
-        if setup in DISTURBANCES and name in behaviours.QUIET:
+        if setup in DISTURBANCES and name in (*behaviours.QUIET, *behaviours.UNREPLICATED):
             continue
 
         is_in_ci = setup == "standalone" and client in IN_CI and name in behaviours.QUICK
@@ -57,15 +53,11 @@ def cases(setup, client):
         yield pytest.param(setup, client, name, marks=[tier, *marks])
 
 
-def responds(node):
-    with contextlib.suppress(OSError, AssertionError), node.connect(timeout=5) as connection:
-        return kafka.api_versions(connection)
-
-
 class Run(contextlib.ExitStack):
     """The nodes and the program of the setup and client that are being tested."""
 
     current = None
+    is_recovering = False
 
     def begin(self, binary, setup, client, selected):
         self.close()
@@ -81,14 +73,18 @@ class Run(contextlib.ExitStack):
         broker = self.start(binary, setup, directory)
         address = broker.address if broker else os.environ["TEST_BOOTSTRAP"]
 
+        if COMPACTED in selected:
+            os.environ.update(compacted.create(address, directory.name))
+
         # A behaviour that may be retried needs a process of its own.
         self.program = Program(client, address, () if setup in DISTURBANCES else selected)
         if setup in DISTURBANCES:
-            self.running.enter_context(disturbances.repeating(DISTURBANCES[setup], broker))
+            os.environ["DISTURBED"] = "1"
+            self.cluster = broker
+            self.running.enter_context(
+                disturbances.repeating(DISTURBANCES[setup], broker, self.needs_calm)
+            )
         self.running.callback(self.program.close)
-
-        if COMPACTED in selected:
-            os.environ.update(compacted.create(address, directory.name))
         self.is_ready = True
 
     def start(self, binary, setup, directory):
@@ -110,14 +106,16 @@ class Run(contextlib.ExitStack):
         self.nodes = list(cluster.nodes.values())
         return self.running.enter_context(cluster)
 
-    def check_with_retries(self, behaviour):
-        for _ in range(RETRIES_WHILE_DISTURBED):
-            try:
-                return self.program.check(behaviour)
-            except AssertionError:
-                print("retrying after", self.program.results.pop(behaviour))
-            until(lambda: all(map(responds, self.nodes)), "all nodes respond", CHECK_LIMIT_S)
-        return self.program.check(behaviour)
+    def needs_calm(self):
+        return self.is_recovering or self.program.running_s() > disturbances.DISTURBED_S
+
+    def recover(self):
+        """Without this wait, all retries could fail within one failover."""
+        self.is_recovering = True
+        try:
+            procedures.wait_until_whole(self.cluster)
+        finally:
+            self.is_recovering = False
 
     def stop_and_verify(self):
         """Also fails if a disturbance has failed, or a node does not stop in good order."""
@@ -168,7 +166,7 @@ def test_client(run, setup, behaviour):
     # `log verify` needs records also when no other behaviour is selected.
     name = "acks-all" if behaviour == LOG_VERIFY else behaviour
     if setup in DISTURBANCES:
-        run.check_with_retries(name)
+        run.program.check_with_retries(name, run.recover)
     else:
         # Without its nodes, every remaining behaviour would wait for its time limit.
         assert [node.output.tail() for node in run.nodes if not node.is_running()] == []

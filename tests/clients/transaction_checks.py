@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from clients.checks import equal, expect
+from clients.checks import IS_DISTURBED, equal
 
 
 class Transactional(Protocol):
@@ -32,13 +32,17 @@ def checks(broker: Any) -> dict[str, Callable[[], None]]:
                 try:
                     first.end(True)
                 except Exception as error:
-                    expect("fenced" in repr(error).lower(), f"not fenced: {error!r}")
+                    if "fenced" not in repr(error).lower():
+                        raise
                 else:
                     raise AssertionError("a fenced producer has committed")
                 second.write(b"last", None)
                 second.end(True)
-        read = [(it.offset, it.value) for it in broker.read(topic, at_least=2)]
-        equal(read, [(0, b"first"), (6, b"last")], "committed records")
+        read = broker.read(topic, at_least=2)
+        equal([it.value for it in read], [b"first", b"last"], "committed records")
+        # A new coordinator may write a marker again, which takes an offset.
+        if not IS_DISTURBED:
+            equal([it.offset for it in read], [0, 6], "their offsets")
         equal(broker.committed(topic, topic)[0], 1, "committed offset")
 
     return {"transactions": transactions}

@@ -9,7 +9,7 @@ const tls = require('node:tls')
 const {
   CompressionCodecs, CompressionTypes, Kafka, Partitioners, logLevel,
 } = require('kafkajs')
-const { LIMIT_MS, equal, eventually, expect, sleep } = require('./report')
+const { IS_DISTURBED, LIMIT_MS, equal, eventually, sleep } = require('./report')
 
 CompressionCodecs[CompressionTypes.Snappy] = require('kafkajs-snappy')
 CompressionCodecs[CompressionTypes.LZ4] = new (require('kafkajs-lz4'))().codec
@@ -43,6 +43,7 @@ class Member {
   records = []
   owned = []
   assignments = 0
+  crashes = 0
   network = new Network()
 
   /** `topics` are names or regular expressions; `seeks` are made before anything is fetched. */
@@ -65,6 +66,7 @@ class Member {
       member.assignments += 1
       member.owned = written(payload.memberAssignment)
     })
+    consumer.on(consumer.events.CRASH, () => { member.crashes += 1 })
     await consumer.connect()
     try {
       await consumer.subscribe({ topics, fromBeginning })
@@ -85,6 +87,11 @@ class Member {
   async take(count) {
     await eventually(`${count} records`, () => this.records.length >= count)
     await sleep(150)
+    // kafkajs restarts a consumer that loses a node. That forgets seeks and reads again from the
+    // last commit, so the check has no result.
+    if (IS_DISTURBED && (this.crashes > 0 || this.assignments > 1)) {
+      throw new Error('the member has lost its assignment')
+    }
     return this.records.splice(0)
   }
 
@@ -149,7 +156,8 @@ class Broker {
     const topic = this.name(name)
     const configEntries = Object.entries(configs).map(([name, value]) => ({ name, value }))
     const topics = [{ topic, numPartitions, replicationFactor: -1, configEntries }]
-    expect(await this.admin.createTopics({ topics }), `${topic} exists already`)
+    // kafkajs sends the request again if it loses the response.
+    if (!(await this.admin.createTopics({ topics }))) throw new Error(`${topic} exists already`)
     await eventually('described after its creation', async () => {
       const found = await this.partitions(topic).catch(() => [])
       return found.length === numPartitions
@@ -169,7 +177,8 @@ class Broker {
 
   /** Sends all in one call; returns the offsets of each partition as they were acknowledged. */
   async produce(topic, records, { acks = -1, codec = 'None', ...more } = {}) {
-    const producer = await this.producer(more)
+    // A batch that is sent again may be stored twice.
+    const producer = await this.producer({ ...(IS_DISTURBED && { retry: { retries: 0 } }), ...more })
     try {
       const compression = CompressionTypes[codec]
       const answers = await producer.send({ topic, messages: records, acks, compression })

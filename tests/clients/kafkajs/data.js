@@ -2,7 +2,7 @@
 'use strict'
 
 const {
-  Skip, compressible, equal, expect, incompressible, numbered, sleep, verify,
+  IS_DISTURBED, Skip, compressible, equal, expect, incompressible, numbered, sleep, verify,
 } = require('./report')
 
 const KIB = 1024
@@ -165,7 +165,8 @@ async function fromEnd(broker) {
     const read = await reader.take(10)
     const waitedMs = performance.now() - produced
     verify(read, after, 10)
-    expect(waitedMs < PARKED_MS / 2, `the parked fetch slept on for ${Math.round(waitedMs)} ms`)
+    const isPrompt = waitedMs < PARKED_MS / 2
+    expect(isPrompt || IS_DISTURBED, `the parked fetch slept on for ${Math.round(waitedMs)} ms`)
   } finally {
     await reader.close()
   }

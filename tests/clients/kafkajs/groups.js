@@ -206,9 +206,9 @@ async function fanIn(broker) {
   const parts = [0, 1, 2].map(partition => numbered(200, partition))
   const sent = parts.map(records => broker.produce(topic, records))
   const member = await broker.join(group, topic)
-  const read = await member.take(600)
+  // Records that are missing after a failed call are not lost.
   await Promise.all(sent)
-  verify(read, parts.flat())
+  verify(await member.take(600), parts.flat())
   await member.close()
 }
 

@@ -1,7 +1,7 @@
 // Running checks, reporting them, and comparing records.
 //
-// A check is an async function that throws on failure, throws Skip when kafkajs cannot show it,
-// and may return a note. Each outcome is one JSON line on stdout.
+// A check is an async function that may return a note. It throws WrongResult, or Skip when kafkajs
+// cannot show it. Any other error is a failed call. Each outcome is one JSON line on stdout.
 'use strict'
 
 const { isDeepStrictEqual, inspect } = require('node:util')
@@ -12,6 +12,11 @@ const LIMIT_MS = 20_000
 /** The client cannot show this; the message holds the evidence. */
 class Skip extends Error {}
 
+class WrongResult extends Error {}
+
+// Whether nodes come and go.
+const IS_DISTURBED = 'DISTURBED' in process.env
+
 async function runAll(names, checks) {
   for (const name of names) {
     const started = performance.now()
@@ -21,7 +26,7 @@ async function runAll(names, checks) {
       expect(checks[name], 'this client has no such check')
       note = (await checks[name]()) ?? null
     } catch (error) {
-      status = error instanceof Skip ? 'skip' : 'fail'
+      status = error instanceof Skip ? 'skip' : error instanceof WrongResult ? 'fail' : 'error'
       note = status === 'skip' ? error.message : `${error.message} (${where(error)})`
     }
     const ms = Math.round(performance.now() - started)
@@ -36,13 +41,13 @@ function where(error) {
 }
 
 function expect(condition, message) {
-  if (!condition) throw new Error(message)
+  if (!condition) throw new WrongResult(message)
 }
 
 function equal(actual, expected, what) {
   const short = value => inspect(value, { breakLength: Infinity }).slice(0, 160)
   const message = () => `${what}: got ${short(actual)}, expected ${short(expected)}`
-  if (!isDeepStrictEqual(actual, expected)) throw new Error(message())
+  if (!isDeepStrictEqual(actual, expected)) throw new WrongResult(message())
 }
 
 const sleep = ms => new Promise(resolve => setTimeout(resolve, ms))
@@ -66,10 +71,10 @@ async function fails(call, expected, what) {
   try {
     await call()
   } catch (error) {
-    equal(nameOf(error) ?? error.message, expected, what)
+    if ((nameOf(error) ?? error.message) !== expected) throw error
     return
   }
-  throw new Error(`${what}: no error, expected ${expected}`)
+  throw new WrongResult(`${what}: no error, expected ${expected}`)
 }
 
 /** `count` distinct records for one partition, with keys. */
@@ -126,6 +131,6 @@ function verify(read, expected, firstOffset = 0) {
 }
 
 module.exports = {
-  LIMIT_MS, Skip, runAll, expect, equal, sleep, eventually, fails, numbered, compressible,
-  incompressible, verify,
+  IS_DISTURBED, LIMIT_MS, Skip, runAll, expect, equal, sleep, eventually, fails, numbered,
+  compressible, incompressible, verify,
 }

@@ -65,6 +65,7 @@ async function describeTopic(broker) {
   const known = brokers.map(({ nodeId }) => nodeId)
   equal(partitions.map(one => one.partitionId).sort(), [0, 1, 2], 'partitions')
   for (const { partitionId, leader, replicas, isr } of partitions) {
+    if (leader === -1) throw new Error(`partition ${partitionId}: LEADER_NOT_AVAILABLE`)
     expect(replicas.length, `partition ${partitionId} has no replica`)
     expect(replicas.every(id => known.includes(id)), `${replicas} are not all in ${known}`)
     expect(replicas.includes(leader) && isr.includes(leader), `${leader} is not in sync`)

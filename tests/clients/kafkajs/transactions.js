@@ -1,7 +1,7 @@
 'use strict'
 // The steps of transaction_checks.py.
 
-const { equal } = require('./report')
+const { IS_DISTURBED, equal, fails } = require('./report')
 
 async function write(producer, topic, value, offset) {
   const transaction = await producer.transaction()
@@ -22,10 +22,11 @@ async function transactions(broker) {
   const fenced = await write(first, topic, 'fenced', '3')
   const second = await broker.producer(options)
   await (await write(second, topic, 'last')).commit()
-  equal(await fenced.commit().catch(error => error.type), 'INVALID_PRODUCER_EPOCH', 'fenced')
+  await fails(() => fenced.commit(), 'INVALID_PRODUCER_EPOCH', 'fenced')
   await Promise.all([first.disconnect(), second.disconnect()])
-  const read = (await broker.read(topic, 2)).map(it => `${it.offset} ${it.value}`)
-  equal(read.join(), '0 first,6 last', 'committed records')
+  const read = await broker.read(topic, 2)
+  equal(read.map(it => `${it.value}`), ['first', 'last'], 'committed records')
+  if (!IS_DISTURBED) equal(read.map(it => it.offset), ['0', '6'], 'their offsets')
   equal((await broker.committed(topic, topic)).offset, 1, 'committed offset')
 }
 

@@ -65,6 +65,10 @@ func (run *Run) describeTopic() string {
 	brokers := need(run.client.Brokers())
 	for i, partition := range partitions {
 		equal(partition.ID, int32(i), "partition")
+		// For a partition without a leader, some clients report -1 and others the zero value.
+		if !slices.Contains(brokers, partition.Leader) {
+			panic(failedCall(fmt.Sprintf("partition %d: LEADER_NOT_AVAILABLE", i)))
+		}
 		expect(len(partition.Replicas) > 0, "partition %d has no replica", i)
 		for _, replica := range partition.Replicas {
 			expect(slices.Contains(brokers, replica), "%d is not among %v", replica, brokers)

@@ -293,7 +293,8 @@ func (run *Run) pauseResume() string {
 	records := append(numbered(5, 0, "value"), numbered(5, 1, "value")...)
 	run.produce(topic, records)
 	verify(poll(member, 5), records[5:], 0)
-	equal(len(need(member.Poll(time.Second))), 0, "records of a paused partition")
+	early := append(need(member.Poll(time.Second)), poll(member, 0)...)
+	equal(len(early), 0, "records of a paused partition")
 	member.Resume(topic, 0)
 	verify(poll(member, 5), records[:5], 0)
 	return ""
@@ -314,7 +315,7 @@ func (run *Run) regexSubscription() string {
 		return slices.Equal(member.Owned(), expected)
 	})
 	run.produce(second, numbered(3, 0, "value"))
-	verify(poll(member, 3), numbered(3, 0, "value"), 0)
+	verify(pollAfter(2, member, 3), numbered(3, 0, "value"), 0)
 	return ""
 }
 
@@ -332,11 +333,11 @@ func (run *Run) fanIn() string {
 	}
 	member := run.joinToRead(group, topic)
 	defer member.Close()
-	read := poll(member, len(all))
+	// Records that are missing after a failed call are not lost.
 	for range 3 {
 		must(<-done)
 	}
-	verify(read, all, 0)
+	verify(poll(member, len(all)), all, 0)
 	return ""
 }
 

@@ -14,11 +14,15 @@ import (
 	"time"
 )
 
-// A failure or a skip ends a check by panicking with one of these.
+// A wrong result, a failed call or a skip ends a check by panicking with one of these.
 type (
-	failure string
-	skip    string
+	failure    string
+	failedCall string
+	skip       string
 )
+
+// IsDisturbed says whether nodes come and go.
+var IsDisturbed = os.Getenv("DISTURBED") != ""
 
 // Skip ends a check that the client cannot show; the reason holds the evidence.
 func Skip(reason string) { panic(skip(reason)) }
@@ -68,8 +72,8 @@ func (run *Run) one(name string, check func() string) {
 			case nil:
 			case skip:
 				result["status"], result["note"] = "skip", string(why)
-			case failure:
-				result["status"], result["note"] = "fail", fmt.Sprintf("%s (%s)", why, where())
+			case failedCall:
+				result["status"], result["note"] = "error", fmt.Sprintf("%s (%s)", why, where())
 			default:
 				result["status"], result["note"] = "fail", fmt.Sprintf("%v (%s)", why, where())
 			}
@@ -130,19 +134,23 @@ func short(value any) string {
 	return text
 }
 
-func must(err error) { expect(err == nil, "%v", err) }
+func must(err error) {
+	if err != nil {
+		panic(failedCall(err.Error()))
+	}
+}
 
 func need[T any](value T, err error) T {
 	must(err)
 	return value
 }
 
-// code expects that Kafka error, and says what came instead.
+// code expects that Kafka error. Any other error is a failed call.
 func (run *Run) code(err error, expected int16, what string) {
 	expect(err != nil, "%s: no error, expected code %d", what, expected)
-	code, found := run.client.Code(err)
-	expect(found && code == expected, "%s: got %v (code %d), expected code %d",
-		what, err, code, expected)
+	if code, found := run.client.Code(err); !found || code != expected {
+		must(fmt.Errorf("%s: got %w (code %d), expected code %d", what, err, code, expected))
+	}
 }
 
 func eventually(what string, condition func() bool) {
@@ -193,13 +201,25 @@ func (run *Run) read(topic string, partitions int32, offset int64, count int) []
 
 // poll polls until that many records have come, and a little longer to see that no more do.
 func poll(reader Reader, count int) []Record {
+	return pollAfter(1, reader, count)
+}
+
+// pollAfter is poll for a member that the check has had assigned that many times.
+func pollAfter(assignments int, reader Reader, count int) []Record {
 	var read []Record
 	deadline := time.Now().Add(Limit)
 	for len(read) < count {
 		expect(time.Now().Before(deadline), "only %d of %d records", len(read), count)
 		read = append(read, need(reader.Poll(100*time.Millisecond))...)
 	}
-	return append(read, need(reader.Poll(50*time.Millisecond))...)
+	read = append(read, need(reader.Poll(50*time.Millisecond))...)
+
+	// Sarama and kafka-go rejoin if they lose their coordinator, and read again from their last
+	// commit. The check then has no result.
+	if member, ok := reader.(Member); ok && IsDisturbed && member.Assignments() > assignments {
+		panic(failedCall("the member has lost its assignment"))
+	}
+	return read
 }
 
 func numbered(count int, partition int32, prefix string) []Record {

@@ -1,7 +1,5 @@
 package checks
 
-import "fmt"
-
 // Transactional is a producer for partition 0 of one topic, whose name is also its id and its group.
 type Transactional interface {
 	// Write begins a transaction with one record, and with the offset unless that is 0.
@@ -30,11 +28,15 @@ func (run *Run) transactions() string {
 	expect(first.End(true) != nil, "a fenced producer has committed")
 	must(second.Write("last", 0))
 	must(second.End(true))
-	var read []string
+	var values []string
+	var offsets []int64
 	for _, record := range run.read(topic, 1, Earliest, 2) {
-		read = append(read, fmt.Sprintf("%d %s", record.Offset, record.Value))
+		values, offsets = append(values, string(record.Value)), append(offsets, record.Offset)
 	}
-	equal(read, []string{"0 first", "6 last"}, "committed records")
+	equal(values, []string{"first", "last"}, "committed records")
+	if !IsDisturbed {
+		equal(offsets, []int64{0, 6}, "their offsets")
+	}
 	if run.client.Name() == "franz-go" {
 		return "without offsets: it commits only those that it has consumed, as in its copier"
 	}

@@ -31,11 +31,11 @@ func (client *client) Produce(
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerLinger(20 * time.Millisecond),
 	}
-	if !how.Idempotent {
-		options = append(options, kgo.DisableIdempotentWrite())
-	} else {
+	if how.Idempotent {
 		// Small batches, so that many are under way at once.
 		options = append(options, kgo.ProducerBatchMaxBytes(1024), kgo.ProducerLinger(0))
+	} else if !checks.IsDisturbed {
+		options = append(options, kgo.DisableIdempotentWrite())
 	}
 	if how.RequestBytesMax > 0 {
 		// The bound is on what is sent, but a batch is filled before it is compressed.

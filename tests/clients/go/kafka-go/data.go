@@ -48,6 +48,10 @@ func (client *client) Produce(
 			}
 		},
 	}
+	if checks.IsDisturbed {
+		// A batch that is sent again may be stored twice.
+		writer.MaxAttempts = 1
+	}
 	defer writer.Close()
 	var messages []kafka.Message
 	for i, record := range records {

@@ -34,6 +34,9 @@ func (client *client) Produce(
 		config.Net.MaxOpenRequests = 1 // sarama insists
 		config.Producer.Flush.MaxMessages = how.BatchRecordsMax
 		config.Producer.Flush.Frequency = time.Millisecond
+	} else if checks.IsDisturbed {
+		// A batch that is sent again may be stored twice.
+		config.Producer.Retry.Max = 0
 	}
 	if how.RequestBytesMax > 0 {
 		config.Producer.MaxMessageBytes = how.RequestBytesMax

@@ -116,17 +116,19 @@ pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Expects a failure with that error code.
+/// Whether nodes come and go.
+pub fn is_disturbed() -> bool {
+    std::env::var_os("DISTURBED").is_some()
+}
+
+/// Expects a failure with that error code. Any other error is a failed call.
 pub fn fails<T>(result: Result<T, KafkaError>, expected: RDKafkaErrorCode, what: &str) {
     match result {
         Ok(_) => panic!("{what}: no error, expected {expected:?}"),
         // rdkafka_error_code() knows nothing of the errors of admin requests.
-        Err(KafkaError::AdminOp(code)) => assert_eq!(code, expected, "{what}"),
-        Err(error) => assert_eq!(
-            error.rdkafka_error_code(),
-            Some(expected),
-            "{what}: {error}"
-        ),
+        Err(KafkaError::AdminOp(code)) if code == expected => {}
+        Err(error) if error.rdkafka_error_code() == Some(expected) => {}
+        Err(error) => panic!("{what}: {error:?}"),
     }
 }
 
@@ -230,6 +232,7 @@ impl Broker {
         more: &[(&str, &str)],
     ) -> Result<Vec<i64>, KafkaError> {
         let mut config = config(&self.bootstrap, &[("acks", "all"), ("linger.ms", "20")]);
+        config.set("enable.idempotence", is_disturbed().to_string());
         for (name, value) in more {
             config.set(*name, *value);
         }

@@ -66,7 +66,11 @@ fn run(broker: &Broker, name: &str) {
         Err(why) => {
             let text = why.downcast_ref::<String>().cloned();
             let text = text.or_else(|| why.downcast_ref::<&str>().map(|text| text.to_string()));
-            ("fail", Some(text.unwrap_or_else(|| "panicked".to_string())))
+            let text = text.unwrap_or_else(|| "panicked".to_string());
+
+            // `expect` and `unwrap` print the library's error with this name.
+            let is_failed_call = text.contains("KafkaError (") && !text.starts_with("assertion");
+            (if is_failed_call { "error" } else { "fail" }, Some(text))
         }
     };
     let line = serde_json::json!({

@@ -145,6 +145,10 @@ fn describe_topic(broker: &Broker) {
     ids.sort_unstable();
     assert_eq!(ids, [0, 1, 2], "partitions");
     for one in partitions {
+        if one.leader() < 0 {
+            let error = KafkaError::MetadataFetch(RDKafkaErrorCode::LeaderNotAvailable);
+            panic!("partition {}: {error:?}", one.id());
+        }
         assert!(
             one.replicas().iter().all(|id| brokers.contains(id)),
             "unknown replica"

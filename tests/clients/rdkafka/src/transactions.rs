@@ -6,7 +6,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::{Message, Offset, TopicPartitionList};
 
 use crate::Outcome;
-use crate::broker::{Broker, LIMIT, config, fails};
+use crate::broker::{Broker, LIMIT, config, fails, is_disturbed};
 
 pub fn check(broker: &Broker) -> Outcome {
     let topic = broker.create("transactions", 1, &[]);
@@ -51,7 +51,11 @@ pub fn check(broker: &Broker) -> Outcome {
     write(&second, "last", None);
     second.commit_transaction(LIMIT).unwrap();
     let read = broker.read(&topic, 1, Offset::Beginning, 2).unwrap();
-    assert_eq!(Vec::from_iter(read.iter().map(Message::offset)), [0, 6]);
+    let values: Vec<Option<&[u8]>> = read.iter().map(|record| record.payload()).collect();
+    assert_eq!(values, [Some(&b"first"[..]), Some(&b"last"[..])]);
+    if !is_disturbed() {
+        assert_eq!(Vec::from_iter(read.iter().map(Message::offset)), [0, 6]);
+    }
     let committed = consumer.committed_offsets(at(0), LIMIT).unwrap();
     assert_eq!(committed.elements()[0].offset(), Offset::Offset(1));
     Outcome::Shown

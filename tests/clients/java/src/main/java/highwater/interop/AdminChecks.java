@@ -30,6 +30,7 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.errors.InvalidConfigurationException;
 import org.apache.kafka.common.errors.InvalidPartitionsException;
 import org.apache.kafka.common.errors.InvalidTopicException;
+import org.apache.kafka.common.errors.LeaderNotAvailableException;
 import org.apache.kafka.common.errors.RecordTooLargeException;
 import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
@@ -147,7 +148,9 @@ final class AdminChecks {
                 .map(Node::id)
                 .collect(Collectors.toSet());
         for (var partition : description.partitions()) {
-            expect(partition.leader() != null, "no leader for " + partition);
+            if (partition.leader() == null) {
+                throw new LeaderNotAvailableException(partition.toString());
+            }
             var replicas = partition.replicas().stream().map(Node::id).toList();
             expect(brokers.containsAll(replicas), replicas + " are not among " + brokers);
             expect(partition.replicas().contains(partition.leader()), "leader is no replica");

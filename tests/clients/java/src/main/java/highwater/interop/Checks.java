@@ -8,9 +8,13 @@ import java.util.concurrent.ExecutionException;
 /**
  * Runs checks and reports each as one JSON line on standard output, as the Python clients do.
  *
- * <p>A check throws on failure and may return a note, or null.
+ * <p>A check may return a note, or null. It throws an AssertionError for a wrong result. An
+ * exception is a failed call.
  */
 final class Checks {
+    /** Whether nodes come and go. */
+    static final boolean IS_DISTURBED = System.getenv("DISTURBED") != null;
+
     private Checks() {}
 
     static void run(String name, Map<String, Callable<String>> checks) {
@@ -22,7 +26,7 @@ final class Checks {
             expect(check != null, "this client has no such check");
             note = check.call();
         } catch (Exception | AssertionError failure) {
-            status = "fail";
+            status = unwrap(failure) instanceof AssertionError ? "fail" : "error";
             note = describe(unwrap(failure));
         }
         long ms = (System.nanoTime() - started) / 1_000_000;
@@ -44,13 +48,14 @@ final class Checks {
     }
 
     /** Expects `action` to fail with that Kafka error, directly or as the cause of a future's. */
-    static void fails(Class<? extends Exception> expected, String what, Callable<?> action) {
+    static void fails(Class<? extends Exception> expected, String what, Callable<?> action)
+            throws Exception {
         try {
             action.call();
         } catch (Exception raised) {
-            Throwable cause = unwrap(raised);
-            expect(expected.isInstance(cause),
-                    what + ": got " + cause + ", expected " + expected.getSimpleName());
+            if (!expected.isInstance(unwrap(raised))) {
+                throw raised;
+            }
             return;
         }
         throw new AssertionError(what + ": no error, expected " + expected.getSimpleName());

@@ -208,7 +208,8 @@ final class DataChecks {
             var read = Broker.poll(consumer, 10);
             long waited = (System.nanoTime() - produced) / 1_000_000;
             verify(read, after, 10);
-            expect(waited < PARKED_MS / 2, "the parked fetch slept on for " + waited + " ms");
+            expect(waited < PARKED_MS / 2 || Checks.IS_DISTURBED,
+                    "the parked fetch slept on for " + waited + " ms");
         }
         return null;
     }

@@ -50,9 +50,12 @@ final class TransactionChecks {
             consumer.assign(List.of(partition));
             equal(consumer.position(partition), 1L, "committed offset");
             consumer.seek(partition, 0);
-            var read = Broker.poll(consumer, 2).stream()
-                .map(it -> it.offset() + " " + new String(it.value(), UTF_8));
-            equal(read.toList(), List.of("0 first", "6 last"), "committed records");
+            var read = Broker.poll(consumer, 2);
+            var values = read.stream().map(it -> new String(it.value(), UTF_8));
+            equal(values.toList(), List.of("first", "last"), "committed records");
+            if (!Checks.IS_DISTURBED) {
+                equal(read.stream().map(it -> it.offset()).toList(), List.of(0L, 6L), "offsets");
+            }
         }
         return null;
     }
