@@ -7,7 +7,7 @@ from argparse import Namespace
 import pytest
 
 from command_line.shell import Shell, on_a_cluster, on_a_node
-from kit import messages, operations
+from kit import kafka, messages, operations
 from kit.transactions import Producer, stable
 from kit.waiting import until
 
@@ -91,7 +91,9 @@ def test_an_election_fails_while_the_preferred_replica_is_away(args: Namespace) 
                     assert messages.errors(response) == {PREFERRED_LEADER_NOT_AVAILABLE}
 
         shell.run("highwater cluster maintain 3 --wait")
-        cluster[1].attempt(lambda: check_rejected("t"), "reject the election")
+        with cluster[1].connect() as link:
+            until(lambda: kafka.leaders(link, "t")[0] in (1, 2), "node 1 knows the new leader")
+        check_rejected("t")
         shell.run("highwater cluster resume 3")
 
         shell.run("highwater topic create u -p 1 -r 1; highwater partition move u 0 --to 3")

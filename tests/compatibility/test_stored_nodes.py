@@ -251,8 +251,7 @@ def check_contents(broker: Highwater, rounds: int) -> None:
                 assert (error, end) == (0, rounds), f"partition {partition}: {error}, {end}"
                 found += [value for _, values in batches(data) for value in values]
             assert found == [value_of(partition, offset) for offset in range(rounds)]
-        wanted = (0, {0: COMMITTED})
-        until(lambda: groups.offset_fetch(connection, GROUP, TOPIC, [0]) == wanted, "the offset")
+        assert groups.offset_fetch_when_loaded(connection, GROUP, TOPIC, [0]) == (0, {0: COMMITTED})
 
 
 def check_bucket(binary: Path, directory: Path, ending: str) -> None:

@@ -44,8 +44,9 @@ def test_only_a_spinning_shard_stays_awake_during_its_writes(args, data_dir, idl
 
         sleeps = [sleeps_in_a_window() for _ in range(WINDOWS)]
 
-    # The kernel also stops a thread for a lock that another process holds, so one window counts.
-    assert min(sleeps) < RECORDS // 10 if idle == "spin" else max(sleeps) > RECORDS // 2, sleeps
+    # The kernel also stops a thread for a lock that another process holds, so a few sleeps pass.
+    per_record = sum(sleeps) / (WINDOWS * RECORDS)
+    assert per_record < 0.1 if idle == "spin" else per_record > 0.5, sleeps
 
 
 def may_lock_without_limit():

@@ -50,7 +50,13 @@ def reads(broker: Highwater, *values: str, level: str = "read_committed") -> Non
     def read() -> Any:
         return commands.run(broker.binary, *words, address=broker.address)
 
-    until(lambda: read().stdout.split() == list(values), read, LIMIT_S)
+    def has_read_all() -> bool:
+        """Markers may be late, but no read may return a record that it should not see."""
+        found = read().stdout.split()
+        assert found == list(values[: len(found)])
+        return len(found) == len(values)
+
+    until(has_read_all, read, LIMIT_S)
 
 
 def ask(broker: Highwater, *words: str) -> Any:

@@ -6,8 +6,8 @@ prints the lines of histories/transactions.py. It gets a random group protocol a
 group keeps migrating. A copier that exits with a fatal error is restarted.
 """
 
-import contextlib
 import json
+import time
 from functools import partial
 from typing import Any
 
@@ -95,9 +95,10 @@ class Transactions(Workload):
 
     def check(self) -> str:
         self.stop_threads()
-        # If this fails, the analysis reports what is missing.
-        with contextlib.suppress(AssertionError):
-            until(self.is_copied, "all is copied", LIMIT_S, 0)
+        # If the time runs out, the analysis reports what is missing.
+        deadline = time.monotonic() + LIMIT_S
+        while not self.is_copied() and time.monotonic() < deadline:
+            pass
         for copier in self.programs:
             copier.kill()
         topics = ("output", "__consumer_offsets")
