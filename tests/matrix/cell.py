@@ -63,6 +63,7 @@ class Cell:
         return f"{summary}; faults: {dict(faults)}; longest wait for {waits}"
 
     def hold_tolerated_faults(self) -> None:
+        self.load.before_fault()
         for kind in self.kinds:
             for fault in kind.tolerated(self.random):
                 self.note(fault, kind.site.name)
@@ -72,6 +73,7 @@ class Cell:
                 kind.end()
                 kind.settle()
                 self.wait_until_whole()
+                self.load.before_fault()
 
     def kills(self) -> int:
         return sum(note["f"] in ("kill", "client-kill") for note in self.load.faults)

@@ -15,7 +15,7 @@ from functools import partial
 from typing import NamedTuple
 
 from clusters.node_losses import loss_of
-from kit import commands, kafka, procedures
+from kit import commands, kafka, messages, procedures
 from kit.cluster import NODES
 from kit.network import CLIENTS
 
@@ -165,6 +165,42 @@ class NodeFaults(Faults):
         """Waits until all are back; fails if one does not come."""
         if self.returning:
             self.returning.result()
+
+
+class RoleKills(NodeFaults):
+    """Kills the nodes of each role in turn. Its mixes are those of any kills."""
+
+    def __init__(self, site, load, roles):
+        super().__init__(site, load, ["kill"])
+        self.roles = roles
+
+    def nodes_of(self, role, rng):
+        """A `follower` is a node that leads the fewest partitions of the first topic."""
+        ids = list(self.cluster.nodes)
+        if role == "all":
+            return ids
+
+        with self.cluster[1].connect() as connection:
+            if role == "controller":
+                return [messages.call(connection, "Metadata", 4, topics=[])["controller_id"]]
+            leaders = list(kafka.leaders(connection, self.load.topics[0].name).values())
+        if role == "leader":
+            return [rng.choice([node for node in ids if node in leaders])]
+
+        fewest = min(map(leaders.count, ids))
+        return [rng.choice([node for node in ids if leaders.count(node) == fewest])]
+
+    def tolerated(self, rng):
+        for role in self.roles:
+            nodes = self.nodes_of(role, rng)
+            name, told = self.take(self.losses[0], nodes)
+            if role == "all":
+                # Progress is only possible after the restart.
+                self.end()
+                self.settle()
+                yield Fault(name, f"{told}, restarted")
+            else:
+                yield Fault(name, f"{told} ({role})", absent=nodes[0])
 
 
 class Upgrade(NodeFaults):

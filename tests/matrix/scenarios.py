@@ -9,7 +9,7 @@ from compatibility.releases import LAST
 from matrix.disk_faults import DamageFaults, ReplaceFaults
 from matrix.faults import (
     AFTER_PAUSE_S, SHAPES, BucketFaults, ClientFaults, ClockFaults, DelayFaults, Faults, LinkFaults,
-    MoveFaults, NodeFaults, PauseFaults, ResponseFaults, Upgrade, split,
+    MoveFaults, NodeFaults, PauseFaults, ResponseFaults, RoleKills, Upgrade, split,
 )
 
 Kind = Callable[..., Faults]
@@ -24,7 +24,7 @@ class Scenario:
     # The shortest and the longest duration of a mix, and the share of mixes without a fault.
     step_s: tuple[float, float] = (0.5, 4)
     nothing_share: float = 0.25
-    # With --full. The mixes of a round go on until it has had its kills.
+    # For a long run. The mixes of a round go on until it has had its kills.
     rounds: int = 2
     kills_per_round: int = 0
 
@@ -43,6 +43,7 @@ RELAY = NETWORK | {"has_relay": True}
 # leader as well. A paused machine has no running watchdog either.
 PAUSED = RELAY | {"settings": ("watchdog=false",)}
 FIVE_REPLICAS = {"nodes": 5, "replication_factor": 5}
+STANDALONE = {"nodes": 1, "replication_factor": 1, "shards": 2}
 
 # Every workload meets these.
 COMMON = {
@@ -74,6 +75,12 @@ COMMON = {
 # A workload meets the others if it names them.
 SCENARIOS = COMMON | {
     "healthy": Scenario([]),
+    "roles": Scenario(
+        [partial(RoleKills, roles=("leader", "controller", "follower", "all"))], step_s=(0.05, 1.5)
+    ),
+    "standalone": Scenario(
+        [partial(RoleKills, roles=("all", "all"))], STANDALONE, step_s=(0.05, 0.5), rounds=4
+    ),
     "five-pause": Scenario([PauseFaults], PAUSED | FIVE_REPLICAS, AFTER_PAUSE_S, nothing_share=0),
     "five-rf5": Scenario(
         [nodes("kill", "power", "stop"), SPLITS, ResponseFaults], RELAY | DISKS | FIVE_REPLICAS

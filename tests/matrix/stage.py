@@ -9,7 +9,8 @@ from typing import Any
 
 from clusters.node_losses import OnDisks
 from kit import bucket, hosts, machine, procedures
-from kit.cluster import NODES, Cluster, Place, loopback_places
+from kit.cluster import NODES, Cluster, Nodes, Place, loopback_places
+from kit.highwater import Highwater
 from kit.network import CLIENTS_HOST, Network
 from kit.secure_clients import ClientCluster
 from matrix.clocks import Clocks
@@ -27,6 +28,7 @@ SETTINGS = ("group_initial_rebalance_delay_ms=0",)
 class Shape:
     """What a cluster is like."""
 
+    # A single node is a standalone node.
     nodes: int = NODES
     replication_factor: int = NODES
     shards: int = 1
@@ -70,6 +72,17 @@ class Site:
     relay: Any = None
 
 
+class Standalone(Nodes):
+    """A standalone node in the form of a cluster."""
+
+    def __init__(self, binary: Path, directory: Path, shards: int, sets: list[str]) -> None:
+        self.binary, self.shards, self.sets = binary, shards, sets
+        super().__init__(directory, [None])
+
+    def begin(self, _node: int, _place: None, data_dir: Path) -> Highwater:
+        return Highwater(self.binary, data_dir, cores=self.shards, sets=self.sets)
+
+
 class Stage(contextlib.ExitStack):
     """Owns all that a cell starts. Faults reach each of its `sites`."""
 
@@ -107,6 +120,8 @@ class Stage(contextlib.ExitStack):
             sets += ["ops_tls=false", "ops_login=false"]
             site.cluster = ClientCluster(binary, directory, sets)
             site.cluster.site.allow("ANONYMOUS", "describe", "--cluster")
+        elif shape.nodes == 1:
+            site.cluster = Standalone(binary, directory, shape.shards, sets)
         else:
             founders = places[:NODES]
             site.cluster = Cluster(binary, directory, shape.shards, sets, founders, shape.racks)

@@ -1,7 +1,8 @@
 """The cells of the matrix: `scripts/test --only cell-queues-partition`.
 
-    TEST_ROUNDS     rounds of faults in a cell
-    TEST_CLIENTS    the client libraries beside librdkafka, such as "java,franz-go" or "none"
+    TEST_ROUNDS         rounds of faults in a cell
+    TEST_ROUND_KILLS    the least number of kills in a round of the scenario `kill`
+    TEST_CLIENTS        the client libraries beside librdkafka, such as "java,franz-go" or "none"
 
 `--seed` repeats the choice of faults, but not their timing. `-s` shows the faults and a summary.
 A failed cell keeps its directory, with the clients' histories and logs and the nodes' data.
@@ -22,6 +23,8 @@ from matrix.cell import Cell
 from matrix.scenarios import SCENARIOS
 from matrix.stage import Stage
 from matrix.workload import Workload
+from matrix.workloads.groups import SteadyGroup
+from suite import needs
 
 MIXES_S, SHORT_MIXES_S = 8, 1
 
@@ -69,6 +72,19 @@ def run(args, plan, rounds, mixes_s, kills=0):
             print("summary:", Cell(load, scenario).run(rounds, mixes_s, kills))
 
 
+@pytest.mark.default
+@pytest.mark.parametrize("plan", [cell(SteadyGroup, "roles", is_short=True)])
+def test_kills_of_nodes(args, plan):
+    run(args, plan, 1, SHORT_MIXES_S)
+
+
+@pytest.mark.middle
+@pytest.mark.needs(needs.EPOLL)
+@pytest.mark.parametrize("plan", [cell(SteadyGroup, "roles", is_short=True)])
+def test_kills_of_nodes_epoll(args, plan):
+    run(args, plan, 1, SHORT_MIXES_S)
+
+
 @pytest.mark.middle
 @pytest.mark.parametrize(
     "plan", [cell(row, row.short_scenario, is_short=True) for row in rows() if row.short_scenario]
@@ -83,4 +99,5 @@ def test_short_cell(args, plan):
 def test_cell(args, size, plan):
     _, scenario, *_ = plan
     rounds = size("TEST_ROUNDS", 2, scenario.rounds)
-    run(args, plan, rounds, MIXES_S, scenario.kills_per_round if args.full else 0)
+    kills = size("TEST_ROUND_KILLS", 0, scenario.kills_per_round) if scenario.kills_per_round else 0
+    run(args, plan, rounds, MIXES_S, kills)

@@ -70,6 +70,9 @@ class Workload:
         """Stops the load on a healthy cluster, asserts the guarantees, and returns a summary."""
         raise NotImplementedError
 
+    def before_fault(self) -> None:
+        """Called on a healthy cluster, before each tolerated fault and before a round's mixes."""
+
     def halfway(self) -> None:
         """Called on a healthy cluster, once half of the rounds are over, if there are several."""
 

@@ -20,7 +20,7 @@ Without an option it runs the default tier: most Rust tests, and short checks of
 All other options are pytest's: -k WORD selects by name, -n N sets the number of workers, -s shows
 the output, and --timeout 0 lifts the time limit. Paths, --only and -k select from all tiers.
 
-These variables make tests longer: TEST_KILLS, TEST_GROUP_KILLS, TEST_CLUSTER_ROUNDS,
+These variables make tests longer: TEST_KILLS, TEST_ROUNDS,
 TEST_POWER_LOSSES, TEST_SEEDS. A file of tests names its other variables at its top.
 """
 

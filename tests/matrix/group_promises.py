@@ -7,10 +7,10 @@ it.
 import contextlib
 import time
 
-from groups.group_members import Failure
 from kit.connection import Connection
 from kit.groups import describe_group, offset_fetch
 from kit.waiting import until
+from matrix.group_members import Failure
 
 # Twice the members' longest wait for each other (REBALANCE_MS), and the session of a vanished one.
 STABLE_LIMIT_S = 40

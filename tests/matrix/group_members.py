@@ -1,4 +1,4 @@
-"""The load of tests that kill brokers: a producer of numbered records, and groups of members.
+"""The load of `workloads/groups.py`: a producer of numbered records, and groups of members.
 
 Members are threads with a consumer each, of confluent-kafka as it is. A group notes what was
 delivered, which commits were sent and which were acknowledged, and judges each takeover.
