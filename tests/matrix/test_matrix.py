@@ -1,6 +1,7 @@
 """The cells of the matrix: `scripts/test --only cell-queues-partition`.
 
     TEST_ROUNDS         rounds of faults in a cell
+    TEST_MIX_SECONDS    the duration of a round's random faults
     TEST_ROUND_KILLS    the least number of kills in a round of the scenario `kill`
     TEST_CLIENTS        the client libraries beside librdkafka, such as "java,franz-go" or "none"
 
@@ -26,7 +27,7 @@ from matrix.workload import Workload
 from matrix.workloads.groups import SteadyGroup
 from suite import needs
 
-MIXES_S, SHORT_MIXES_S = 8, 1
+SHORT_MIXES_S = 1
 
 
 def rows():
@@ -100,4 +101,4 @@ def test_cell(args, size, plan):
     _, scenario, *_ = plan
     rounds = size("TEST_ROUNDS", 2, scenario.rounds)
     kills = size("TEST_ROUND_KILLS", 0, scenario.kills_per_round) if scenario.kills_per_round else 0
-    run(args, plan, rounds, MIXES_S, kills)
+    run(args, plan, rounds, size("TEST_MIX_SECONDS", 4, 8), kills)

@@ -29,9 +29,9 @@ PACKAGES = {
     "xfs": (Package("/sbin/mkfs.xfs", "xfsprogs"),),
     "btrfs": (Package("/sbin/mkfs.btrfs", "btrfs-progs"),),
 }
-# Each run keeps its disks in memory. On a busy machine, an emulated broker acknowledges nothing.
+# Each run keeps its disks in memory, so they take turns.
 MARKS = [
-    pytest.mark.full, pytest.mark.alone, pytest.mark.timeout(3600),
+    pytest.mark.full, pytest.mark.xdist_group("power-cuts"), pytest.mark.timeout(3600),
     pytest.mark.needs(ROOT_USER, Package("/sbin/mkfs.ext4", "e2fsprogs")),
 ]
 
@@ -39,7 +39,12 @@ MARKS = [
 def on(setup: str, *more: object) -> Any:
     """The parameters of a test on this set-up, with its needs."""
     wanted = [need for part, packages in PACKAGES.items() if part in setup for need in packages]
-    return pytest.param(setup, *more, id=setup, marks=pytest.mark.needs(*wanted))
+    marks = [pytest.mark.needs(*wanted)]
+
+    # On a busy machine, an emulated broker acknowledges nothing.
+    if not setup.startswith("loop"):
+        marks.append(pytest.mark.alone)
+    return pytest.param(setup, *more, id=setup, marks=marks)
 
 
 def cut_power(

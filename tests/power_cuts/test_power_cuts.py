@@ -57,9 +57,10 @@ def test_power_cuts_journal_drive(args, setup):
 
 
 @pytest.mark.parametrize("setup", [on("loop"), on("loop/xfs")])
-def test_power_cuts_compacting(args, setup):
+def test_power_cuts_compacting(args, size, setup):
     """The broker runs passes of compaction all the time, and must lose no key."""
-    cut_power(Compacting(args.binary), setup, args.seed, cuts=150, seconds=20)
+    cuts = size("TEST_CUTS", 50, 150)
+    cut_power(Compacting(args.binary), setup, args.seed, cuts, seconds=20)
 
 
 @pytest.mark.needs(*needs.JAVA_TOOLS)
