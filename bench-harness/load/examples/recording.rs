@@ -13,11 +13,10 @@ use highwater_base::prng::Prng;
 use highwater_bench::now_ns;
 use highwater_client::calls::OffsetSpec;
 use highwater_client::consumer::{ConsumerSettings, Fetched, Start};
-use highwater_client::driver::{
-    Client, ClientSettings, ConsumerHandle, GroupConsumer, GroupConsumerSettings, ProducerHandle,
-    block_on,
+use highwater_client::driver::on_monoio::{
+    Client, ConsumerHandle, GroupConsumer, ProducerHandle, block_on,
 };
-use highwater_client::group::GroupSettings;
+use highwater_client::driver::{ClientSettings, GroupConsumerSettings};
 use highwater_client::producer::{Acks, ProducerSettings};
 use highwater_client::{ClientError, RecordToSend};
 
@@ -82,14 +81,12 @@ impl Recorder {
 
     async fn produce(&mut self) -> Result<(), ClientError> {
         let limits = DELIVERY_LIMITS_MS;
-        let settings = ProducerSettings {
-            acks: match self.arguments.acks.as_str() {
-                "all" => Acks::All,
-                _ => Acks::Leader,
-            },
-            delivery_timeout_ms: limits[self.process as usize % limits.len()],
-            ..ProducerSettings::default()
+        let mut settings = ProducerSettings::default();
+        settings.acks = match self.arguments.acks.as_str() {
+            "all" => Acks::All,
+            _ => Acks::Leader,
         };
+        settings.delivery_timeout_ms = limits[self.process as usize % limits.len()];
         let producer = ProducerHandle::start(&self.client, settings, |_| {});
         let mut number = self.process;
         while !IS_ENDING.load(Ordering::Relaxed) {
@@ -186,17 +183,12 @@ impl Recorder {
     }
 
     async fn take_part(&mut self) -> Result<(), ClientError> {
-        let settings = GroupConsumerSettings {
-            group: GroupSettings {
-                session_timeout_ms: 6_000,
-                heartbeat_interval_ms: 300,
-                poll_interval_max_ms: 10_000,
-                ..GroupSettings::new(&self.arguments.group)
-            },
-            consumer: ConsumerSettings::default(),
-            start: OffsetSpec::Beginning,
-            commit_interval_ms: None,
-        };
+        let mut settings = GroupConsumerSettings::new(&self.arguments.group);
+        settings.group.session_timeout_ms = 6_000;
+        settings.group.heartbeat_interval_ms = 300;
+        settings.group.poll_interval_max_ms = 10_000;
+        settings.start = OffsetSpec::Beginning;
+        settings.commit_interval_ms = None;
         let all: Vec<i32> = (0..self.arguments.partitions).collect();
         let (keys, group) = (format!("{all:?}"), field("group", &self.arguments.group));
         self.note("invoke", "subscribe", &keys, &group);

@@ -250,6 +250,17 @@ const PRODUCE: Preset = Preset {
     spread: Spread::Sticky,
 };
 
+impl LoadArguments {
+    fn producer_settings(&self) -> ProducerSettings {
+        let mut settings = ProducerSettings::default();
+        settings.acks = self.common.acks.acks();
+        settings.codec = self.common.compression.codec();
+        settings.batch_bytes_max = self.batch_bytes_max as usize;
+        settings.linger = std::time::Duration::from_micros(self.common.linger_us.into());
+        settings
+    }
+}
+
 impl Workload {
     fn preset(&self) -> Preset {
         match self {
@@ -362,12 +373,7 @@ impl Workload {
             partitions: flags.partitions.unwrap_or(preset.partitions),
             record_bytes: flags.record_bytes as usize,
             payload: flags.payload.clone(),
-            producer: ProducerSettings {
-                acks: flags.common.acks.acks(),
-                codec: flags.common.compression.codec(),
-                batch_bytes_max: flags.batch_bytes_max as usize,
-                ..ProducerSettings::default()
-            },
+            producer: flags.producer_settings(),
             pace,
             spread: match flags.spread {
                 Some(SpreadArgument::Sticky) => Spread::Sticky,
@@ -381,7 +387,6 @@ impl Workload {
             threads: usize::from(flags.threads),
             first_core: flags.common.first_core,
             polls_busily: flags.common.busy_poll,
-            linger: std::time::Duration::from_micros(flags.common.linger_us.into()),
             warm_up_s: flags.warm_up_seconds,
             seconds: flags.seconds,
             drain_s: flags.common.drain_seconds,

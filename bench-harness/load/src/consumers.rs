@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use highwater_client::calls::OffsetSpec;
 use highwater_client::consumer::{ConsumerSettings, Start};
-use highwater_client::driver::{Client, ConsumerHandle};
+use highwater_client::driver::on_monoio::{Client, ConsumerHandle};
 
 use crate::clock::now_ns;
 use crate::members::Member;

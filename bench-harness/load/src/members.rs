@@ -4,13 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use highwater_client::calls::{Acknowledge, DeleteGroup, OffsetSpec};
-use highwater_client::consumer::ConsumerSettings;
-use highwater_client::driver::{
-    Client, GroupConsumer, GroupConsumerSettings, GroupOptions, GroupProtocol, ShareConsumer,
-    ShareSettings,
-};
-use highwater_client::group::GroupSettings;
-use highwater_client::{ClientError, FetchedRecord, Isolation};
+use highwater_client::driver::on_monoio::{Client, GroupConsumer, ShareConsumer};
+use highwater_client::driver::{GroupConsumerSettings, GroupProtocol, ShareSettings};
+use highwater_client::{ClientError, FetchedRecord};
 
 use crate::clock::now_ns;
 use crate::consumers::{LOOK_EVERY, QUIET_NS};
@@ -109,18 +105,11 @@ async fn subscribe(
             )));
         }
     };
-    let settings = GroupConsumerSettings {
-        group: GroupSettings::new(group),
-        consumer: ConsumerSettings::default(),
-        start,
-        commit_interval_ms: Some(5000),
-    };
-    Ok(Consumer::Group(Box::new(GroupConsumer::subscribe_with(
-        client,
-        settings,
-        GroupOptions::new(protocol, Isolation::default()),
-        topics,
-    ))))
+    let mut settings = GroupConsumerSettings::new(group);
+    settings.protocol = protocol;
+    settings.start = start;
+    let member = GroupConsumer::subscribe(client, settings, topics);
+    Ok(Consumer::Group(Box::new(member)))
 }
 
 impl Member {

@@ -45,7 +45,6 @@ pub struct Plan {
     /// Pin thread `i` to CPU `first_core + i`.
     pub first_core: Option<usize>,
     pub polls_busily: bool,
-    pub linger: std::time::Duration,
     pub warm_up_s: f64,
     pub seconds: f64,
     /// How long answers are waited for at the end.

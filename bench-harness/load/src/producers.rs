@@ -8,8 +8,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use highwater_client::driver::ProducerHandle;
-use highwater_client::producer::ProducerSettings;
+use highwater_client::driver::on_monoio::ProducerHandle;
 use highwater_client::{ClientError, RecordToSend};
 
 use crate::clock::{Alarm, now_ns};
@@ -50,10 +49,8 @@ pub async fn connect(worker: &Worker, count: usize) -> Result<Vec<Lane>, String>
             .await
             .map_err(in_words)?;
         let waiting = Rc::new(Waiting::default());
-        let settings = ProducerSettings {
-            sticky_start: (index * plan.threads + worker.thread) as u32,
-            ..plan.producer.clone()
-        };
+        let mut settings = plan.producer.clone();
+        settings.sticky_start = (index * plan.threads + worker.thread) as u32;
         let settled = Rc::clone(&waiting);
         let seed = worker
             .mark
@@ -61,8 +58,7 @@ pub async fn connect(worker: &Worker, count: usize) -> Result<Vec<Lane>, String>
         let mut lane = Lane {
             handle: ProducerHandle::start_timed(&client, settings, move |delivery, times| {
                 settled.settle(delivery, times);
-            })
-            .with_linger(plan.linger),
+            }),
             waiting,
             values: Values::new(&plan.payload, plan.record_bytes, seed)?.marked(worker.mark),
             topic: plan.topic.clone(),

@@ -2,7 +2,7 @@
 //! again where the run made up its name.
 
 use highwater_client::calls::{CreateTopic, DeleteTopic, OffsetSpec, Target};
-use highwater_client::driver::{Client, ProducerHandle};
+use highwater_client::driver::on_monoio::{Client, ProducerHandle};
 use highwater_client::producer::ProducerSettings;
 use highwater_client::{ClientError, RecordToSend};
 

@@ -8,7 +8,8 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use highwater_client::ClientError;
-use highwater_client::driver::{Client, ClientSettings};
+use highwater_client::driver::ClientSettings;
+use highwater_client::driver::on_monoio::Client;
 
 use crate::clock::{Alarm, now_ns, thread_cpu_ns, thread_waited_ns};
 use crate::plan::{Pace, Plan, ns_of, share_of};
@@ -254,13 +255,10 @@ pub async fn connect_to(
     bootstrap: &str,
     security: &highwater_client::security::Security,
 ) -> Result<Client, String> {
-    let settings = ClientSettings {
-        client_id: "highwater-bench".to_string(),
-        ..Default::default()
-    };
-    Client::connect_secure(bootstrap, settings, security.clone())
-        .await
-        .map_err(in_words)
+    let mut settings = ClientSettings::default();
+    settings.client_id = "highwater-bench".to_string();
+    settings.security = security.clone();
+    Client::connect(bootstrap, settings).await.map_err(in_words)
 }
 
 /// A timer of the ring that is refused, in words.

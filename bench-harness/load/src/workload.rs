@@ -6,7 +6,7 @@ use highwater_bench_report::live::LiveStep;
 use highwater_bench_report::warnings::Seen;
 use highwater_bench_report::{Broker, Knee, Report, Run, Setting};
 use highwater_client::calls::CreateTopic;
-use highwater_client::driver::block_on;
+use highwater_client::driver::on_monoio::block_on;
 
 use crate::arguments::{BenchCommand, LoadArguments, Workload};
 use crate::clock::wall_ns;

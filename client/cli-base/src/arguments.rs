@@ -116,7 +116,7 @@ impl Connect {
 /// Applies the sources to the defaults of commands, and prints the warnings.
 pub fn configure(role: Role, address: String, sources: &[Source]) -> Result<Config, ClientError> {
     let mut config = Config::new(role);
-    config.client.client_id = "highwater-cli".to_string();
+    config.client_id = "highwater-cli".to_string();
     let mut config = config.apply(sources)?;
     config.bootstrap_servers = address;
     config.warnings.iter().for_each(|it| warn(it));
@@ -206,8 +206,7 @@ pub fn key_value(text: &str) -> Result<(String, String), String> {
 /// A listener with SASL closes the connection of a client without it, which would look like a restart.
 pub async fn connect(config: &Config) -> Result<Client, ClientError> {
     let has_login = config.security.sasl.is_some();
-    let (settings, security) = (config.client.clone(), config.security.clone());
-    let mut connected = Client::connect_secure(&config.bootstrap_servers, settings, security).await;
+    let mut connected = Client::connect(&config.bootstrap_servers, config.client_settings()).await;
     if let (Err(ClientError::Disconnected { reason, .. }), false) = (&mut connected, has_login) {
         reason.push_str(" (if it requires a login, pass --command-config)");
     }

@@ -14,7 +14,9 @@ use std::path::Path;
 
 use self::keys::{Key, Scope};
 pub use self::source::Source;
+pub(crate) use self::values::COMMIT_INTERVAL_MS;
 pub use self::values::{isolation_named, protocol_named};
+use crate::ClientError;
 use crate::calls::OffsetSpec;
 use crate::consumer::ConsumerSettings;
 use crate::driver::{ClientSettings, GroupProtocol, TransactionSettings};
@@ -22,7 +24,6 @@ use crate::group::GroupSettings;
 use crate::producer::ProducerSettings;
 pub use crate::properties::Role;
 use crate::security::{self, Security};
-use crate::{ClientError, Isolation};
 
 /// Everything that a properties file can set.
 #[derive(Clone, Debug)]
@@ -31,7 +32,11 @@ pub struct Config {
     pub role: Role,
     /// Empty if no source names a broker.
     pub bootstrap_servers: String,
-    pub client: ClientSettings,
+    pub client_id: String,
+    /// These three are the timeouts of [`ClientSettings`].
+    pub connect_timeout_ms: u64,
+    pub request_timeout_ms: u64,
+    pub call_timeout_ms: u64,
     pub security: Security,
     pub producer: ProducerSettings,
     /// Its id is empty outside a transaction.
@@ -39,7 +44,6 @@ pub struct Config {
     pub consumer: ConsumerSettings,
     /// Where a consumer starts without a committed offset.
     pub start: OffsetSpec,
-    pub isolation: Isolation,
     /// Its name is empty outside a group.
     pub group: GroupSettings,
     pub protocol: GroupProtocol,
@@ -62,12 +66,16 @@ impl Config {
     /// The defaults.
     #[must_use]
     pub fn new(role: Role) -> Config {
+        let client = ClientSettings::default();
         let producer = ProducerSettings::default();
         Config {
             role,
             bootstrap_servers: String::new(),
-            client: ClientSettings::default(),
-            security: Security::default(),
+            client_id: client.client_id,
+            connect_timeout_ms: client.connect_timeout_ms,
+            request_timeout_ms: client.request_timeout_ms,
+            call_timeout_ms: client.call_timeout_ms,
+            security: client.security,
             producer: ProducerSettings {
                 record_bytes_max: Some(producer.batch_bytes_max),
                 ..producer
@@ -75,12 +83,23 @@ impl Config {
             transaction: TransactionSettings::new(""),
             consumer: ConsumerSettings::default(),
             start: OffsetSpec::End,
-            isolation: Isolation::default(),
             group: GroupSettings::new(""),
             protocol: GroupProtocol::default(),
             remote_assignor: None,
-            commit_interval_ms: Some(values::COMMIT_INTERVAL_MS),
+            commit_interval_ms: Some(COMMIT_INTERVAL_MS),
             warnings: Vec::new(),
+        }
+    }
+
+    /// The settings for `connect` of the driver's client, with TLS and SASL.
+    #[must_use]
+    pub fn client_settings(&self) -> ClientSettings {
+        ClientSettings {
+            client_id: self.client_id.clone(),
+            connect_timeout_ms: self.connect_timeout_ms,
+            request_timeout_ms: self.request_timeout_ms,
+            call_timeout_ms: self.call_timeout_ms,
+            security: self.security.clone(),
         }
     }
 

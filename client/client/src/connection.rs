@@ -134,15 +134,6 @@ impl Connection {
         self.outstanding.len()
     }
 
-    /// Tags of the requests that have no response yet, oldest first.
-    #[deprecated(
-        since = "0.2.0",
-        note = "track the tags that you pass with each request"
-    )]
-    pub fn outstanding_tags(&self) -> impl Iterator<Item = u64> + '_ {
-        self.outstanding.iter().map(|request| request.tag)
-    }
-
     /// Appends a request to the outbox. `body` writes the encoded body; when it fails, nothing is
     /// sent. The caller checked [`Connection::has_room`].
     ///

@@ -7,6 +7,7 @@ use highwater_base::ErrorCode;
 
 /// An operation that did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ClientError {
     /// No connection to any of the servers that were tried.
     #[error(
@@ -94,7 +95,7 @@ pub enum ClientError {
         offset: i64,
         reason: String,
     },
-    /// The thread behind a `threaded` handle is gone.
+    /// The thread behind a handle of `async_api` is gone.
     #[error("the client's thread has exited; connect a new one")]
     Ended,
     /// An argument that makes no sense.

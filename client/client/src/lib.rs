@@ -19,7 +19,6 @@ pub mod calls;
 pub mod config;
 pub mod connection;
 pub mod consumer;
-mod deprecated;
 #[cfg(feature = "driver")]
 pub mod driver;
 pub mod error;
@@ -35,8 +34,6 @@ mod properties;
 pub mod record;
 pub mod security;
 mod spares;
-#[cfg(feature = "tokio")]
-pub mod threaded;
 
 pub use error::{ClientError, ErrorKind};
 pub use highwater_base::ErrorCode;

@@ -1,4 +1,4 @@
-//! TLS and SASL settings, for `Client::connect_secure`.
+//! TLS and SASL settings, for `ClientSettings::security` and `Config::security`.
 
 mod keys;
 mod login;

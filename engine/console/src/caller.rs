@@ -68,11 +68,9 @@ impl Caller {
             return Ok(client);
         }
         let (dial, subject) = (Arc::clone(&self.console.dial), self.subject.clone());
-        let settings = ClientSettings {
-            client_id: "highwater-console".into(),
-            call_timeout_ms: RETRY_MS,
-            ..Default::default()
-        };
+        let mut settings = ClientSettings::default();
+        settings.client_id = "highwater-console".into();
+        settings.call_timeout_ms = RETRY_MS;
         Ok(Client::connect_through(
             Box::new(move || dial(&subject).map(|it| OwnedFd::from(it).into())),
             settings,

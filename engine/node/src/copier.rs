@@ -37,12 +37,11 @@ struct ThisNode {
 }
 
 fn settings(id: &str) -> ClientSettings {
-    ClientSettings {
-        client_id: id.into(),
-        request_timeout_ms: 15_000,
-        call_timeout_ms: 3000,
-        ..ClientSettings::default()
-    }
+    let mut settings = ClientSettings::default();
+    settings.client_id = id.into();
+    settings.request_timeout_ms = 15_000;
+    settings.call_timeout_ms = 3000;
+    settings
 }
 
 impl ThisNode {
@@ -118,12 +117,9 @@ impl Host for ThisNode {
         let file = (!mirror.credentials.is_empty())
             .then(|| self.credentials(mirror))
             .transpose()?;
-        Client::connect_secure(
-            &mirror.source,
-            settings(COPIER_ID),
-            Config::new(Role::Admin).apply(file.as_slice())?.security,
-        )
-        .await
+        let mut settings = settings(COPIER_ID);
+        settings.security = Config::new(Role::Admin).apply(file.as_slice())?.security;
+        Client::connect(&mirror.source, settings).await
     }
 
     fn publish(&self, summaries: Vec<(&Definition, Summary)>) {

@@ -126,7 +126,7 @@ impl SourceAccess {
             .map(|it| Source::file(it, Role::Admin).map(Source::warning_of_unknown_keys))
             .transpose()?;
         let config = arguments::configure(Role::Admin, mirror.source.clone(), file.as_slice())?;
-        let source = Client::connect_secure(&mirror.source, config.client, config.security)
+        let source = Client::connect(&mirror.source, config.client_settings())
             .await
             .map_err(|it| failed(MirrorError::Source(it)))?;
         Ok(Sites {

@@ -12,7 +12,7 @@ use highwater_bench_report::{Latency, Run};
 use highwater_cli_base::CommandError;
 use highwater_cli_base::interrupt::Interrupt;
 use highwater_cli_base::timeline::Timed;
-use highwater_client::driver::{Client, ProducerHandle};
+use highwater_client::driver::on_monoio::{Client, ProducerHandle};
 use highwater_client::producer::ProducerSettings;
 use highwater_client::{ClientError, RecordToSend};
 
@@ -74,21 +74,18 @@ impl<'a> Sender<'a> {
         pieces: SyncSender<Piece>,
     ) -> Sender<'a> {
         let flags = &arguments.common;
-        let defaults = ProducerSettings::default();
-        let settings = ProducerSettings {
-            acks: flags.acks.acks(),
-            codec: flags.compression.codec(),
-            record_bytes_max: Some(defaults.buffer_bytes_max / 2),
-            ..defaults
-        };
+        let mut settings = ProducerSettings::default();
+        settings.acks = flags.acks.acks();
+        settings.codec = flags.compression.codec();
+        settings.record_bytes_max = Some(settings.buffer_bytes_max / 2);
+        settings.linger = Duration::from_micros(flags.linger_us.into());
         let recorder = Rc::new(RefCell::new(Recorder::new(0..u64::MAX)));
         let waiting = Rc::new(Waiting::default());
         waiting.recorder.replace(Some(Rc::clone(&recorder)));
         let settled = Rc::clone(&waiting);
         let producer = ProducerHandle::start_timed(client, settings, move |delivery, times| {
             settled.settle(delivery, times)
-        })
-        .with_linger(Duration::from_micros(flags.linger_us.into()));
+        });
         let start_ns = now_ns() + LEAD_NS;
         Sender {
             arguments,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_cli_base::CommandError;
 use highwater_client::calls::{CreateTopic, OffsetSpec};
-use highwater_client::driver::Client;
+use highwater_client::driver::on_monoio::Client;
 
 use super::ReplayArguments;
 use super::source::Source;

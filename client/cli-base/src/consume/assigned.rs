@@ -58,11 +58,9 @@ impl<'a> Assigned<'a> {
             client,
             tails: Tails {
                 settings: settings.consumer.clone(),
-                isolation: settings.isolation,
                 timeout: arguments.range.timeout,
             },
-            consumer: ConsumerHandle::idle(client, settings.consumer)
-                .with_isolation(settings.isolation),
+            consumer: ConsumerHandle::idle(client, settings.consumer),
             arguments,
             names: Names::parse(&arguments.topics, arguments.syntax)?,
             reading: BTreeMap::new(),
@@ -251,7 +249,7 @@ impl Reader for Assigned<'_> {
             }
         };
         let Ok(next) = tokio::time::timeout(LOOK_EVERY, next).await else {
-            if self.is_end_time_over && self.tails.isolation == Isolation::ReadCommitted {
+            if self.is_end_time_over && self.tails.settings.isolation == Isolation::ReadCommitted {
                 self.end_at_stable_offsets().await?;
             }
             self.drop_ended();

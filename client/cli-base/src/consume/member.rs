@@ -7,7 +7,7 @@ use highwater_client::ClientError;
 use highwater_client::calls::OffsetSpec;
 use highwater_client::consumer::Fetched;
 use highwater_client::driver::on_tokio::{Client, GroupConsumer};
-use highwater_client::driver::{GroupConsumerSettings, GroupOptions, GroupProtocol};
+use highwater_client::driver::{GroupConsumerSettings, GroupProtocol};
 use highwater_client::group::{Assignor, TopicPartition};
 
 use super::arguments::{AssignorName, ConsumeArguments};
@@ -65,18 +65,18 @@ impl Member {
                 return Err(CommandError::Usage(why.to_owned()));
             }
         }
-        let options = GroupOptions::new(protocol, settings.isolation);
-        let settings = GroupConsumerSettings {
-            group,
-            consumer: settings.consumer,
-            start,
-            commit_interval_ms: settings.commit_interval_ms,
-        };
+        let mut member = GroupConsumerSettings::new(&group.group);
+        member.group = group;
+        member.protocol = protocol;
+        member.consumer = settings.consumer;
+        member.start = start;
+        member.commit_interval_ms = settings.commit_interval_ms;
+
         let topics = Names::parse(&arguments.topics, arguments.syntax)?
             .topics(client)
             .await?;
         Ok(Member {
-            consumer: GroupConsumer::subscribe_with(client, settings, options, &topics),
+            consumer: GroupConsumer::subscribe(client, member, &topics),
             exit_at_end: arguments.range.exit_at_end,
         })
     }

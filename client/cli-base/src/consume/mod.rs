@@ -90,15 +90,15 @@ pub async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError> {
     let consumer = &mut settings.consumer;
     consumer.rack = arguments.rack.clone().or(consumer.rack.take());
     consumer.keeps_batches = arguments.output.raw;
-    settings.isolation = arguments
+    consumer.isolation = arguments
         .range
         .isolation_level
-        .unwrap_or(settings.isolation);
+        .unwrap_or(consumer.isolation);
     if arguments.output.raw {
         if arguments.range.isolation_level == Some(Isolation::ReadUncommitted) {
             warn("--raw ignores read_uncommitted, because a copy would commit aborted records");
         }
-        settings.isolation = Isolation::ReadCommitted;
+        consumer.isolation = Isolation::ReadCommitted;
         // An offset reset would leave records out of the copy without an error.
         consumer.out_of_range = None;
     }
@@ -142,7 +142,7 @@ async fn read(
             topics,
             partitions: &arguments.partitions,
             span,
-            isolation: settings.isolation,
+            isolation: settings.consumer.isolation,
         };
         let timeline = Timeline::of_cluster(
             &client,

@@ -89,7 +89,6 @@ impl Search {
 #[derive(Debug)]
 pub(super) struct Tails {
     pub settings: ConsumerSettings,
-    pub isolation: Isolation,
     /// How long to wait for a broker that is down; `None` waits until it returns.
     pub timeout: Option<Duration>,
 }
@@ -106,7 +105,7 @@ impl Tails {
         let logs = offset_ranges(client, topic, partitions, OffsetSpec::End).await?;
         let (mut tails, mut searches) = (Vec::new(), BTreeMap::new());
         for (partition, mut log) in partitions.iter().copied().zip(logs) {
-            if self.isolation == Isolation::ReadCommitted {
+            if self.settings.isolation == Isolation::ReadCommitted {
                 let at = TopicPartition::new(topic, partition);
                 let stable = last_stable_offset(client, &at).await?;
                 log.end = stable.map_or(log.end, |it| it.max(log.start).min(log.end));
@@ -131,14 +130,12 @@ impl Tails {
         topic: &str,
         mut searches: BTreeMap<i32, Search>,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
-        let settings = ConsumerSettings {
-            max_wait_ms: WAIT_AT_END_MS,
-            // Retention may delete a part of a window meanwhile.
-            out_of_range: Some(OffsetSpec::Beginning),
-            keeps_batches: false,
-            ..self.settings.clone()
-        };
-        let consumer = ConsumerHandle::idle(client, settings).with_isolation(self.isolation);
+        let mut settings = self.settings.clone();
+        settings.max_wait_ms = WAIT_AT_END_MS;
+        // Retention may delete a part of a window meanwhile.
+        settings.out_of_range = Some(OffsetSpec::Beginning);
+        settings.keeps_batches = false;
+        let consumer = ConsumerHandle::idle(client, settings);
         for (partition, search) in &searches {
             consumer.assign(topic, *partition, Start::Offset(search.window.start));
         }

@@ -183,6 +183,6 @@ impl DeliveryArguments {
         let bytes_max = self.max_message_bytes.map(|bytes| bytes as usize);
         settings.record_bytes_max = bytes_max.or(settings.record_bytes_max);
         settings.delivery_timeout_ms = self.timeout.map_or(settings.delivery_timeout_ms, ms);
-        settings.linger_ms = self.linger.map_or(settings.linger_ms, ms);
+        settings.linger = self.linger.unwrap_or(settings.linger);
     }
 }

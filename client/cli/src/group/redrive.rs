@@ -310,11 +310,9 @@ impl Redrive {
         mut progress: Progress,
         end: i64,
     ) -> Result<(), CommandError> {
-        let settings = ConsumerSettings {
-            out_of_range: Some(OffsetSpec::Beginning),
-            max_wait_ms: 0,
-            ..ConsumerSettings::default()
-        };
+        let mut settings = ConsumerSettings::default();
+        settings.out_of_range = Some(OffsetSpec::Beginning);
+        settings.max_wait_ms = 0;
         let start = Start::Offset(progress.first());
         let consumer =
             ConsumerHandle::start(&self.client, settings, &at.topic, &[at.partition], start)
@@ -347,11 +345,9 @@ impl Redrive {
 }
 
 fn start_producer(client: &Client, codec: Codec) -> ProducerHandle {
-    let settings = ProducerSettings {
-        codec,
-        record_bytes_max: Some(JOB_BYTES_MAX),
-        ..ProducerSettings::default()
-    };
+    let mut settings = ProducerSettings::default();
+    settings.codec = codec;
+    settings.record_bytes_max = Some(JOB_BYTES_MAX);
     ProducerHandle::start(client, settings, |_| {})
 }
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::thread::Thread;
 use super::{ConsumerBuilder, ProducerBuilder, WorkerBuilder, millis};
+use crate::ClientError;
 use crate::config::{Config, Role};
 use crate::security::Security;
-use crate::{ClientError, threaded};
 
 /// A connection to a cluster. Clones share it.
 ///
@@ -14,7 +15,7 @@ use crate::{ClientError, threaded};
 /// so await deliveries and close consumers before exiting.
 #[derive(Clone, Debug)]
 pub struct Client {
-    pub(super) thread: threaded::Client,
+    pub(super) thread: Thread,
     /// The defaults of its builders.
     pub(super) config: Arc<Config>,
 }
@@ -66,7 +67,7 @@ impl From<Config> for ClientBuilder {
 impl ClientBuilder {
     /// The name in the brokers' logs and quotas: `client.id`.
     pub fn client_id(mut self, id: impl Into<String>) -> Self {
-        self.0.client.client_id = id.into();
+        self.0.client_id = id.into();
         self
     }
 
@@ -78,19 +79,19 @@ impl ClientBuilder {
 
     /// How long connecting to one address may take. The default is 5 seconds.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.0.client.connect_timeout_ms = millis(timeout);
+        self.0.connect_timeout_ms = millis(timeout);
         self
     }
 
     /// How long one response may take. The default is 40 seconds.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
-        self.0.client.request_timeout_ms = millis(timeout);
+        self.0.request_timeout_ms = millis(timeout);
         self
     }
 
     /// For how long an admin call or a commit is retried. The default is 15 seconds.
     pub fn call_timeout(mut self, timeout: Duration) -> Self {
-        self.0.client.call_timeout_ms = millis(timeout);
+        self.0.call_timeout_ms = millis(timeout);
         self
     }
 
@@ -100,9 +101,7 @@ impl ClientBuilder {
     /// An address is invalid, no broker responds, or the login fails.
     pub async fn connect(self) -> Result<Client, ClientError> {
         let config = self.0;
-        let (settings, security) = (config.client.clone(), config.security.clone());
-        let thread =
-            threaded::Client::connect_secure(&config.bootstrap_servers, settings, security).await?;
+        let thread = Thread::connect(&config.bootstrap_servers, config.client_settings()).await?;
         Ok(Client {
             thread,
             config: Arc::new(config),

@@ -9,7 +9,6 @@ use super::Record;
 use crate::FetchedRecord;
 use crate::consumer::FetchedBatch;
 use crate::group::TopicPartition;
-use crate::threaded::OwnedRecord;
 
 /// A part of [`Batch::bytes`], or null.
 type Span = Option<Range<usize>>;
@@ -181,7 +180,7 @@ impl Message {
     /// A copy of its key, value, headers and timestamp, for sending it to another topic.
     pub fn to_record(&self) -> Record {
         let copy = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
-        Record(OwnedRecord {
+        Record {
             key: copy(self.key()),
             value: copy(self.value()),
             headers: Vec::from_iter(
@@ -190,7 +189,7 @@ impl Message {
             ),
             timestamp: Some(self.entry().timestamp),
             partition: None,
-        })
+        }
     }
 }
 

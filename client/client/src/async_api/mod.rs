@@ -33,6 +33,9 @@ mod producer;
 mod record;
 mod remote;
 mod subscription;
+#[cfg(test)]
+mod tests;
+mod thread;
 mod transaction;
 mod worker;
 
@@ -50,6 +53,9 @@ pub use crate::consumer::Start;
 pub use crate::group::TopicPartition;
 
 use std::time::Duration;
+
+/// Records and commands that a producer has accepted, and the client's thread has not taken.
+const RECORDS_WAITING_MAX: usize = 1024;
 
 /// Whole milliseconds, rounded up, and at most what the protocol's fields hold.
 fn millis(duration: Duration) -> u64 {

@@ -1,15 +1,29 @@
 //! The producer and its builder.
 
+mod pump;
+mod queue;
+mod results;
+
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+
+use self::queue::Command;
+use self::results::DeliveryFuture;
 use super::{Client, Record, TransactionalProducer, millis};
 use crate::driver::TransactionSettings;
 use crate::partitioner::Partitioner;
 use crate::producer::{Acks, ProducerSettings};
-use crate::{ClientError, Codec, threaded};
+use crate::{ClientError, Codec};
+
+/// No code that holds one of these locks can leave its value half changed.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// The settings of a producer, from [`Client::producer`].
 #[derive(Clone, Debug)]
@@ -17,8 +31,6 @@ use crate::{ClientError, Codec, threaded};
 pub struct ProducerBuilder {
     client: Client,
     settings: ProducerSettings,
-    /// Replaces `linger_ms` of the settings.
-    linger: Option<Duration>,
     transaction: TransactionSettings,
 }
 
@@ -27,7 +39,6 @@ impl ProducerBuilder {
         ProducerBuilder {
             client: client.clone(),
             settings: client.config.producer.clone(),
-            linger: None,
             transaction: client.config.transaction.clone(),
         }
     }
@@ -44,11 +55,10 @@ impl ProducerBuilder {
         self
     }
 
-    /// How long a batch waits for more records: `linger.ms`. Microseconds count, except in transactions.
+    /// How long a batch waits for more records: `linger.ms`. Microseconds count.
     /// The default is zero, with which records gather only while earlier batches are in flight.
     pub fn linger(mut self, linger: Duration) -> Self {
-        self.settings.linger_ms = millis(linger);
-        self.linger = Some(linger);
+        self.settings.linger = linger;
         self
     }
 
@@ -99,13 +109,8 @@ impl ProducerBuilder {
                 "transactional.id is set; use `transactional` instead of `build`".to_owned(),
             ));
         }
-        let started = threaded::Producer::start_on(
-            &self.client.thread,
-            |shared| shared.sibling(),
-            self.settings,
-            self.linger,
-        );
-        started.await.map(Producer)
+        let sender = pump::start(&self.client.thread, self.settings).await?;
+        Ok(Producer(Arc::new(sender)))
     }
 
     /// Starts a producer of transactions, and fences earlier ones with the same `transactional.id`.
@@ -123,7 +128,7 @@ impl ProducerBuilder {
 ///
 /// After the last clone is dropped, the client's thread still delivers the queued records.
 #[derive(Clone, Debug)]
-pub struct Producer(threaded::Producer);
+pub struct Producer(Arc<pump::End>);
 
 impl Producer {
     /// Queues a record, and waits only if the buffer is full. Await the [`Delivery`] for the result.
@@ -137,7 +142,7 @@ impl Producer {
         topic: &str,
         record: impl Into<Record>,
     ) -> Result<Delivery, ClientError> {
-        self.0.send(topic, record.into().0).await.map(Delivery)
+        self.0.queue.send(topic, record.into()).await.map(Delivery)
     }
 
     /// Waits until every record so far is delivered or has failed. Only its [`Delivery`] says which.
@@ -147,7 +152,9 @@ impl Producer {
     /// # Errors
     /// The client's thread has ended.
     pub async fn flush(&self) -> Result<(), ClientError> {
-        self.0.flush().await
+        let (done, flushed) = oneshot::channel();
+        self.0.queue.command(Command::Flush(done)).await?;
+        flushed.await.map_err(|_| ClientError::Ended)
     }
 
     /// Stores the partition's next record only at `offset`, and each later one only directly after it.
@@ -163,7 +170,15 @@ impl Producer {
         partition: i32,
         offset: i64,
     ) -> Result<(), ClientError> {
-        self.0.expect_offset(topic, partition, offset).await
+        let (done, result) = oneshot::channel();
+        let command = Command::Expect {
+            topic: topic.to_owned(),
+            partition,
+            offset,
+            done,
+        };
+        self.0.queue.command(command).await?;
+        result.await.unwrap_or(Err(ClientError::Ended))
     }
 }
 
@@ -180,7 +195,7 @@ pub struct Receipt {
 /// The future result of a record. Safe to cancel: the record is sent whether or not this is awaited.
 #[derive(Debug)]
 #[must_use = "only the delivery says whether the record was stored"]
-pub struct Delivery(threaded::DeliveryFuture);
+pub struct Delivery(DeliveryFuture);
 
 impl Future for Delivery {
     type Output = Result<Receipt, ClientError>;

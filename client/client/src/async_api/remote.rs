@@ -5,8 +5,8 @@ use std::pin::Pin;
 
 use tokio::sync::{mpsc, oneshot};
 
+use super::RECORDS_WAITING_MAX;
 use crate::ClientError;
-use crate::threaded::RECORDS_WAITING_MAX;
 
 type Step<T> = Box<dyn for<'a> FnOnce(&'a mut T) -> Pin<Box<dyn Future<Output = ()> + 'a>> + Send>;
 

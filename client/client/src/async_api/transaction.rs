@@ -64,7 +64,7 @@ impl TransactionalProducer {
     /// A commit [is in doubt](Self::is_in_doubt).
     pub async fn send(&self, topic: &str, record: impl Into<Record>) -> Result<(), ClientError> {
         self.require_decided()?;
-        let (topic, record) = (topic.to_owned(), record.into().0);
+        let (topic, record): (_, Record) = (topic.to_owned(), record.into());
         let step = async move |producer: &mut on_tokio::TransactionalProducer| {
             if let Err(error) = record
                 .lend(async |record| producer.send(&topic, record).await)

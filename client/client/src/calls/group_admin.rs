@@ -32,38 +32,12 @@ pub struct ListedGroup {
     pub kind: String,
 }
 
-/// The groups of one broker. It can be read like the `Vec` that the first release returned.
+/// The groups of one broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupList {
     pub groups: Vec<ListedGroup>,
     /// False when there may be more, because part of the broker's log of offsets is lost.
     pub is_complete: bool,
-}
-
-impl std::ops::Deref for GroupList {
-    type Target = Vec<ListedGroup>;
-
-    fn deref(&self) -> &Vec<ListedGroup> {
-        &self.groups
-    }
-}
-
-impl IntoIterator for GroupList {
-    type Item = ListedGroup;
-    type IntoIter = std::vec::IntoIter<ListedGroup>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.groups.into_iter()
-    }
-}
-
-impl<'a> IntoIterator for &'a GroupList {
-    type Item = &'a ListedGroup;
-    type IntoIter = std::slice::Iter<'a, ListedGroup>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.groups.iter()
-    }
 }
 
 impl Call for ListGroups {

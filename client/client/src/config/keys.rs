@@ -50,16 +50,16 @@ pub(super) const APPLIED: &[Row] = &[
         |it, text| set(&mut it.bootstrap_servers, text.into()),
     ),
     row(&["client.id"], ALL, |it, text| {
-        set(&mut it.client.client_id, text.into())
+        set(&mut it.client_id, text.into())
     }),
     row(&["socket.connection.setup.timeout.ms"], ALL, |it, text| {
-        set(&mut it.client.connect_timeout_ms, number(text, 1)?)
+        set(&mut it.connect_timeout_ms, number(text, 1)?)
     }),
     row(&["socket.timeout.ms"], ALL, |it, text| {
-        set(&mut it.client.request_timeout_ms, number(text, 1)?)
+        set(&mut it.request_timeout_ms, number(text, 1)?)
     }),
     row(&["default.api.timeout.ms"], ALL, |it, text| {
-        set(&mut it.client.call_timeout_ms, number(text, 1)?)
+        set(&mut it.call_timeout_ms, number(text, 1)?)
     }),
     row(&["request.timeout.ms"], ALL, values::request_timeout),
     row(&["acks", "request.required.acks"], PRODUCER, |it, text| {
@@ -130,7 +130,7 @@ pub(super) const APPLIED: &[Row] = &[
     }),
     row(&["auto.offset.reset"], CONSUMER, values::offset_reset),
     row(&["isolation.level"], CONSUMER, |it, text| {
-        set(&mut it.isolation, values::isolation_named(text)?)
+        set(&mut it.consumer.isolation, values::isolation_named(text)?)
     }),
     row(&["group.id"], CONSUMER, |it, text| {
         set(&mut it.group.group, text.into())

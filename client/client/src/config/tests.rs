@@ -85,7 +85,7 @@ fn the_files_of_all_dialects_give_the_same_settings() {
         let config = read(text, Role::Consumer).expect(text);
         assert_eq!(config.bootstrap_servers, "SASL_PLAINTEXT://a:1");
         assert_eq!(config.consumer.max_wait_ms, 2000);
-        assert_eq!(config.isolation, Isolation::ReadCommitted);
+        assert_eq!(config.consumer.isolation, crate::Isolation::ReadCommitted);
         assert_eq!(config.group.group, "billing");
         assert_eq!(config.group.assignors, [Assignor::RoundRobin]);
         assert_eq!(config.commit_interval_ms, None);
@@ -107,7 +107,10 @@ fn values_beyond_this_client_are_brought_into_its_range() {
     let producer = read(LIBRDKAFKA, Role::Producer).unwrap().producer;
     assert_eq!(producer.delivery_timeout_ms, i32::MAX as u64);
     assert_eq!(
-        (producer.in_flight_per_partition_max, producer.linger_ms),
+        (
+            producer.in_flight_per_partition_max,
+            producer.linger.as_millis()
+        ),
         (5, 1)
     );
 }

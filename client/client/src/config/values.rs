@@ -1,5 +1,7 @@
 //! The values of settings. Letter case does not matter. An error says which values are allowed.
 
+use std::time::Duration;
+
 use super::{Config, Role};
 use crate::calls::OffsetSpec;
 use crate::driver::GroupProtocol;
@@ -8,7 +10,7 @@ use crate::partitioner::Partitioner;
 use crate::producer::Acks;
 use crate::{Codec, Isolation};
 
-pub(super) const COMMIT_INTERVAL_MS: u64 = 1_000;
+pub(crate) const COMMIT_INTERVAL_MS: u64 = 1_000;
 pub(super) const ACKS: [(&str, Acks); 4] = [
     ("0", Acks::None),
     ("1", Acks::Leader),
@@ -96,7 +98,10 @@ pub fn protocol_named(text: &str) -> Result<GroupProtocol, String> {
 pub(super) fn linger(config: &mut Config, text: &str) -> Applied {
     let fraction = text.parse::<f64>().ok().filter(|it| *it >= 0.0);
     let whole = fraction.map_or(text.to_owned(), |it| it.round().to_string());
-    set(&mut config.producer.linger_ms, number(&whole, 0)?)
+    set(
+        &mut config.producer.linger,
+        Duration::from_millis(number(&whole, 0)?),
+    )
 }
 
 /// To librdkafka, 0 means no limit.
@@ -162,7 +167,7 @@ pub(super) fn retries(config: &mut Config, text: &str) -> Applied {
 pub(super) fn request_timeout(config: &mut Config, text: &str) -> Applied {
     let place = match config.role {
         Role::Producer => &mut config.producer.request_timeout_ms,
-        Role::Admin | Role::Consumer => &mut config.client.request_timeout_ms,
+        Role::Admin | Role::Consumer => &mut config.request_timeout_ms,
     };
     set(place, number(text, 1)?)
 }

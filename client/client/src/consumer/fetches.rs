@@ -71,7 +71,7 @@ impl Consumer {
         FetchRequest {
             max_wait_ms: self.settings.max_wait_ms,
             min_bytes: self.settings.min_bytes,
-            isolation_level: self.isolation as i8,
+            isolation_level: self.settings.isolation as i8,
             max_bytes: self.settings.max_bytes,
             rack_id: self.settings.rack.as_deref().unwrap_or_default(),
             topics: Array::from(&topics),
@@ -183,7 +183,7 @@ impl Consumer {
         let partition = &mut self.partitions[at];
         // Another replica may know of less than the leader told.
         let known = partition.nearest.and(partition.high_water_mark);
-        partition.high_water_mark = known.max(Some(match self.isolation {
+        partition.high_water_mark = known.max(Some(match self.settings.isolation {
             Isolation::ReadUncommitted => data.high_watermark,
             Isolation::ReadCommitted => data.last_stable_offset,
         }));

@@ -68,6 +68,7 @@ impl Start {
 
 /// How a consumer fetches.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ConsumerSettings {
     /// How long the broker may wait for `min_bytes`.
     pub max_wait_ms: i32,
@@ -84,6 +85,8 @@ pub struct ConsumerSettings {
     pub out_of_range: Option<OffsetSpec>,
     /// Records come with the bytes of their batch.
     pub keeps_batches: bool,
+    /// Whether records of open and aborted transactions are returned.
+    pub isolation: Isolation,
 }
 
 impl Default for ConsumerSettings {
@@ -97,6 +100,7 @@ impl Default for ConsumerSettings {
             rack: None,
             out_of_range: None,
             keeps_batches: false,
+            isolation: Isolation::ReadUncommitted,
         }
     }
 }
@@ -144,7 +148,6 @@ pub struct Consumer {
     bodies: bodies::Bodies,
     /// Where `poll` looks first, so that no partition starves.
     turn: usize,
-    isolation: Isolation,
     /// A poll has made room for another fetch.
     has_new_room: bool,
     metadata_wanted: BTreeSet<Rc<str>>,
@@ -162,7 +165,6 @@ impl Consumer {
             sessions: BTreeMap::new(),
             bodies: bodies::Bodies::default(),
             turn: 0,
-            isolation: Isolation::ReadUncommitted,
             has_new_room: false,
             metadata_wanted: BTreeSet::new(),
         }
@@ -240,15 +242,10 @@ impl Consumer {
         }
     }
 
-    /// Sets which records are returned, before the first request.
-    pub fn set_isolation(&mut self, isolation: Isolation) {
-        self.isolation = isolation;
-    }
-
     /// With `ReadCommitted`, send [`ConsumerRequest::Offsets`] as [`crate::calls::ListStableOffsets`].
     #[must_use]
     pub fn isolation(&self) -> Isolation {
-        self.isolation
+        self.settings.isolation
     }
 
     /// Stops or resumes fetching and returning an assigned partition. Returns whether it was paused.

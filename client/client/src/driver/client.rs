@@ -27,6 +27,7 @@ pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// How a client behaves.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ClientSettings {
     /// How the client names itself in the broker's logs.
     pub client_id: String,
@@ -36,6 +37,8 @@ pub struct ClientSettings {
     pub request_timeout_ms: u64,
     /// How long a call may take, retries included.
     pub call_timeout_ms: u64,
+    /// TLS and SASL. The default is plaintext without a login.
+    pub security: Security,
 }
 
 impl Default for ClientSettings {
@@ -45,6 +48,7 @@ impl Default for ClientSettings {
             connect_timeout_ms: 5_000,
             request_timeout_ms: 40_000,
             call_timeout_ms: 15_000,
+            security: Security::default(),
         }
     }
 }
@@ -62,7 +66,6 @@ pub(super) struct Inner {
     settings: ClientSettings,
     bootstrap: Vec<String>,
     dial: Option<Dial>,
-    security: Security,
     clock: Clock,
     pub(super) metadata: RefCell<MetadataCache>,
     links: RefCell<BTreeMap<i32, Rc<Link>>>,
@@ -116,22 +119,10 @@ impl<R: Runtime> Client<R> {
     /// Connects to one of `bootstrap` (comma-separated `HOST:PORT`) and learns about the brokers.
     ///
     /// # Errors
-    /// None of them answers.
+    /// None of them answers, the handshake or the login fails, or an address has a scheme such as `SSL://`
+    /// that the settings do not provide.
     pub async fn connect(bootstrap: &str, settings: ClientSettings) -> Result<Self, ClientError> {
-        Client::connect_secure(bootstrap, settings, Security::default()).await
-    }
-
-    /// The same with TLS, SASL or both.
-    ///
-    /// # Errors
-    /// As [`Client::connect`], or the handshake or the login fails, or an address has a scheme such as
-    /// `SSL://` that `security` does not provide.
-    pub async fn connect_secure(
-        bootstrap: &str,
-        settings: ClientSettings,
-        security: Security,
-    ) -> Result<Self, ClientError> {
-        let client = Client::unconnected(bootstrap, settings, security)?;
+        let client = Client::unconnected(bootstrap, settings)?;
         client.refresh(Some(Vec::new())).await?;
         Ok(client)
     }
@@ -140,21 +131,15 @@ impl<R: Runtime> Client<R> {
     pub(crate) fn unconnected(
         bootstrap: &str,
         settings: ClientSettings,
-        security: Security,
     ) -> Result<Self, ClientError> {
-        check_schemes(bootstrap, &security).map_err(ClientError::Usage)?;
+        check_schemes(bootstrap, &settings.security).map_err(ClientError::Usage)?;
         if i16::try_from(settings.client_id.len()).is_err() {
             let bytes = settings.client_id.len();
             return Err(ClientError::Usage(format!(
                 "client.id has {bytes} bytes; allowed are up to 32767"
             )));
         }
-        Ok(Client::new(
-            addresses_of(bootstrap)?,
-            settings,
-            security,
-            None,
-        ))
+        Ok(Client::new(addresses_of(bootstrap)?, settings, None))
     }
 
     /// On tokio: a client whose connections all come from `dial`, whichever broker they are meant for.
@@ -166,22 +151,16 @@ impl<R: Runtime> Client<R> {
         settings: ClientSettings,
     ) -> Result<Self, ClientError> {
         let bootstrap = vec!["this node".to_owned()];
-        let client = Client::new(bootstrap, settings, Security::default(), Some(dial));
+        let client = Client::new(bootstrap, settings, Some(dial));
         client.refresh(Some(Vec::new())).await?;
         Ok(client)
     }
 
-    fn new(
-        bootstrap: Vec<String>,
-        settings: ClientSettings,
-        security: Security,
-        dial: Option<Dial>,
-    ) -> Self {
+    fn new(bootstrap: Vec<String>, settings: ClientSettings, dial: Option<Dial>) -> Self {
         Client {
             inner: Rc::new(Inner {
                 settings,
                 bootstrap,
-                security,
                 dial,
                 clock: R::clock(),
                 metadata: RefCell::default(),
@@ -204,10 +183,9 @@ impl<R: Runtime> Client<R> {
         let Inner {
             bootstrap,
             settings,
-            security,
             ..
         } = &*self.inner;
-        let sibling = Client::new(bootstrap.clone(), settings.clone(), security.clone(), None);
+        let sibling = Client::new(bootstrap.clone(), settings.clone(), None);
         // It keeps the brokers, since the bootstrap addresses may be gone by now.
         sibling
             .inner
@@ -220,7 +198,7 @@ impl<R: Runtime> Client<R> {
     /// What it connects with.
     #[must_use]
     pub fn security(&self) -> &Security {
-        &self.inner.security
+        &self.inner.settings.security
     }
 
     /// The moment, as the client's clock has it.

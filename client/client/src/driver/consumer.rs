@@ -99,13 +99,6 @@ impl<R: Runtime> ConsumerHandle<R> {
         self.shared.work.notify();
     }
 
-    /// Sets which records are returned. Call it on a new consumer, before anything else is awaited.
-    #[must_use]
-    pub fn with_isolation(self, isolation: Isolation) -> Self {
-        self.shared.core.borrow_mut().set_isolation(isolation);
-        self
-    }
-
     /// Neither fetches nor returns an assigned partition until [`Self::resume`].
     pub fn pause(&self, topic: &str, partition: i32) {
         self.shared

@@ -12,7 +12,7 @@ mod options;
 mod read_ahead;
 mod requests;
 
-pub use options::{GroupOptions, GroupProtocol, Rebalance};
+pub use options::{GroupProtocol, Rebalance};
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +29,7 @@ use super::runtime::Runtime;
 use super::signal::Signal;
 use crate::ErrorCode;
 use crate::calls::{Call, CommittedOffset, OffsetCommit, OffsetFetch, OffsetSpec};
+use crate::config::COMMIT_INTERVAL_MS;
 use crate::consumer::{ConsumerSettings, Fetched, FetchedBatch, Start};
 use crate::error::{ClientError, ErrorKind};
 use crate::group::{Change, GroupSettings, Membership, TopicPartition};
@@ -42,13 +43,29 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How a member consumes.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct GroupConsumerSettings {
     pub group: GroupSettings,
+    pub protocol: GroupProtocol,
     pub consumer: ConsumerSettings,
     /// Where to start in a partition of which the group has committed nothing.
     pub start: OffsetSpec,
     /// How often what was returned is committed; `None` leaves it to [`GroupConsumer::commit`].
     pub commit_interval_ms: Option<u64>,
+}
+
+impl GroupConsumerSettings {
+    /// The defaults for this group: the classic protocol, a start at the end, and a commit every 5 seconds.
+    #[must_use]
+    pub fn new(group: &str) -> GroupConsumerSettings {
+        GroupConsumerSettings {
+            group: GroupSettings::new(group),
+            protocol: GroupProtocol::default(),
+            consumer: ConsumerSettings::default(),
+            start: OffsetSpec::End,
+            commit_interval_ms: Some(COMMIT_INTERVAL_MS),
+        }
+    }
 }
 
 /// See the module.
@@ -91,18 +108,8 @@ impl<R: Runtime> GroupConsumer<R> {
         settings: GroupConsumerSettings,
         topics: &[String],
     ) -> Self {
-        Self::subscribe_with(client, settings, GroupOptions::default(), topics)
-    }
-
-    /// The same with another protocol or isolation level.
-    pub fn subscribe_with(
-        client: &Client<R>,
-        settings: GroupConsumerSettings,
-        options: GroupOptions,
-        topics: &[String],
-    ) -> Self {
         let mut membership = Membership::new(settings.group.clone(), topics);
-        if let GroupProtocol::Consumer { assignor } = options.protocol {
+        if let GroupProtocol::Consumer { assignor } = settings.protocol.clone() {
             let (high, low) = (R::unique_bits(), R::unique_bits());
             membership =
                 membership.with_consumer_protocol(format!("{high:016x}{low:016x}"), assignor);
@@ -123,7 +130,7 @@ impl<R: Runtime> GroupConsumer<R> {
         R::spawn(requests::run(Rc::clone(&shared)));
         GroupConsumer {
             shared,
-            fetcher: ConsumerHandle::idle(client, consumer).with_isolation(options.isolation),
+            fetcher: ConsumerHandle::idle(client, consumer),
             settings,
             read: RefCell::default(),
             commit_at_ns: Cell::new(0),

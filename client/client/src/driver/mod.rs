@@ -3,7 +3,7 @@
 //! Everything here is local to its thread (`Rc`, no locks). A client owns one [`Link`] per broker;
 //! producer, consumer and admin calls share them. The code is written once, for any [`Runtime`]:
 //! [`any_runtime`] has the types with their parameter, [`on_monoio`] and [`on_tokio`] name them for
-//! one runtime each, and the names of [`on_monoio`] are also here.
+//! one runtime each.
 //!
 //! With monoio, use it inside a runtime that has its timer enabled; with tokio, inside a `LocalSet`
 //! of a current-thread runtime. Either way `block_on` makes what is needed. Programs on tokio's
@@ -35,13 +35,8 @@ pub use clock::Clock;
 #[cfg(any(feature = "polling", feature = "tokio"))]
 pub(crate) use delivery::outcome_of;
 pub use delivery::{Delivered, DeliveryFuture};
-pub use group::{GroupConsumerSettings, GroupOptions, GroupProtocol, Rebalance};
+pub use group::{GroupConsumerSettings, GroupProtocol, Rebalance};
 pub use link::Link;
-#[cfg(feature = "monoio")]
-pub use on_monoio::{
-    Client, ConsumerHandle, GroupConsumer, ProducerHandle, ShareConsumer, TransactionalProducer,
-    block_on,
-};
 #[cfg(feature = "polling")]
 pub use producer::claim::Claim;
 pub(crate) use runtime::on_thread;

@@ -50,8 +50,6 @@ struct Shared<R: Runtime> {
     /// Something was delivered.
     delivered: Signal,
     ended: std::cell::Cell<bool>,
-    /// Deadlines need a finer timer than that of the runtime.
-    is_precise: std::cell::Cell<bool>,
 }
 
 type OnDelivery = Box<dyn FnMut(&Delivery, Option<StageTimes>)>;
@@ -93,11 +91,10 @@ impl<R: Runtime> ProducerHandle<R> {
         handle
     }
 
-    /// Replaces `linger_ms` with a duration that is kept to within microseconds.
+    /// Changes the linger of the settings, for all clones of this handle.
     #[must_use]
     pub fn with_linger(self, linger: Duration) -> Self {
         self.with_core(|it| it.set_linger(linger));
-        self.shared.is_precise.set(!linger.is_zero());
         self.shared.work.notify();
         self
     }
@@ -107,7 +104,6 @@ impl<R: Runtime> ProducerHandle<R> {
             client: client.clone(),
             core: RefCell::new(Producer::new(settings)),
             on_delivery: RefCell::new(on_delivery),
-            is_precise: false.into(),
             awaited: RefCell::default(),
             token_next: std::cell::Cell::new(0),
             work: Signal::default(),
@@ -344,11 +340,8 @@ async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
         let deadline_ns = shared.core.borrow().next_deadline_ns(now);
         let changed = shared.work.changed_since(seen);
         // The runtime's timer may be two ticks late, so the fine one takes over before that.
-        let early_ns = if shared.is_precise.get() {
-            3 * TICK_NS
-        } else {
-            0
-        };
+        let lingers = !shared.core.borrow().settings().linger.is_zero();
+        let early_ns = if lingers { 3 * TICK_NS } else { 0 };
         let near_ns =
             deadline_ns.filter(|at| (now.monotonic_ns..now.monotonic_ns + early_ns).contains(at));
         if std::mem::replace(&mut timer_at_ns, near_ns) != near_ns {

@@ -4,6 +4,7 @@ use super::assignor::Assignor;
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct GroupSettings {
     /// Name of the group.
     pub group: String,

@@ -39,8 +39,7 @@ impl Consumer {
     pub fn with_config(config: &Config) -> Result<Consumer, ClientError> {
         let (executor, client) = super::start(config)?;
         let _entered = executor.enter();
-        let handle =
-            ConsumerHandle::idle(&client, config.consumer.clone()).with_isolation(config.isolation);
+        let handle = ConsumerHandle::idle(&client, config.consumer.clone());
         Ok(Consumer { handle, executor })
     }
 

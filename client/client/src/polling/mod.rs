@@ -51,10 +51,6 @@ fn start(config: &Config) -> Result<(Executor, Client<Polled>), ClientError> {
             "cannot create an epoll descriptor: {error}; raise the limit of open files"
         ))
     })?;
-    let client = Client::unconnected(
-        &config.bootstrap_servers,
-        config.client.clone(),
-        config.security.clone(),
-    )?;
+    let client = Client::unconnected(&config.bootstrap_servers, config.client_settings())?;
     Ok((executor, client))
 }

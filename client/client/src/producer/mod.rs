@@ -2,7 +2,7 @@
 //!
 //! Batching without a timer: records gather in their partition's open batch until a slot is free
 //! (at most `in_flight_per_partition_max` batches are in flight); whatever has gathered then leaves
-//! as one batch. So a lone record leaves at once and a flood leaves in full batches. Only with `linger_ms`
+//! as one batch. So a lone record leaves at once and a flood leaves in full batches. Only with `linger`
 //! does a batch wait for more.
 //!
 //! With acks=all the producer is idempotent (KIP-98): batches carry a producer id and sequences, a
@@ -121,7 +121,7 @@ impl Producer {
             Acks::None | Acks::Leader => Identity::Off,
         };
         Producer {
-            linger_ns: settings.linger_ms.saturating_mul(1_000_000),
+            linger_ns: u64::try_from(settings.linger.as_nanos()).unwrap_or(u64::MAX),
             settings,
             identity,
             identity_retry_at_ns: 0,
@@ -166,8 +166,9 @@ impl Producer {
         &self.settings
     }
 
-    /// Replaces `linger_ms` with a finer duration.
+    /// Changes the linger of the settings.
     pub fn set_linger(&mut self, linger: Duration) {
+        self.settings.linger = linger;
         self.linger_ns = u64::try_from(linger.as_nanos()).unwrap_or(u64::MAX);
     }
 

@@ -12,6 +12,7 @@ use crate::partitioner::Partitioner;
 
 /// How a producer behaves.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct ProducerSettings {
     pub acks: Acks,
     pub codec: Codec,
@@ -19,8 +20,9 @@ pub struct ProducerSettings {
     pub batch_bytes_max: usize,
     /// A record that fits no batch is sent alone up to this size; `None` refuses it.
     pub record_bytes_max: Option<usize>,
-    /// How long a batch that is not full waits for more records although it could leave.
-    pub linger_ms: u64,
+    /// How long a batch that is not full waits for more records although it could leave. Microseconds
+    /// count.
+    pub linger: Duration,
     /// Largest sum of batches in one request.
     pub request_bytes_max: usize,
     /// Records that may wait, in bytes; beyond it `send` refuses.
@@ -47,7 +49,7 @@ impl Default for ProducerSettings {
             // Just below the default of max.message.bytes.
             batch_bytes_max: 1_000_000,
             record_bytes_max: None,
-            linger_ms: 0,
+            linger: Duration::ZERO,
             request_bytes_max: 8 * 1024 * 1024,
             buffer_bytes_max: 64 * 1024 * 1024,
             in_flight_per_partition_max: 5,

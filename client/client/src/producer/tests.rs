@@ -514,7 +514,7 @@ fn without_acks_sending_is_all() {
 fn a_batch_lingers_until_its_time_is_over_or_it_is_flushed() {
     let settings = ProducerSettings {
         acks: Acks::Leader,
-        linger_ms: 5,
+        linger: Duration::from_millis(5),
         ..ProducerSettings::default()
     };
     let mut story = Story::new(settings, &[(1, 0)]);

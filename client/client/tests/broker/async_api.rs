@@ -122,6 +122,75 @@ fn a_record_comes_back_whole() {
 }
 
 #[test]
+fn tasks_of_many_threads_share_a_producer() {
+    const TASKS: i32 = 4;
+    const RECORDS: i64 = 500;
+
+    run(TASKS, |client, topic| async move {
+        let producer = client.producer().build().await?;
+        let send_all = |partition| {
+            let (producer, topic) = (producer.clone(), topic.clone());
+            tokio::spawn(async move {
+                let mut deliveries = Vec::new();
+                for number in 0..RECORDS {
+                    let record = Record::new(number.to_string()).partition(partition);
+                    deliveries.push(producer.send(&topic, record).await?);
+                }
+                for (offset, delivery) in (0..).zip(deliveries) {
+                    let receipt = delivery.await?;
+                    assert_eq!(
+                        (receipt.partition, receipt.offset),
+                        (partition, Some(offset))
+                    );
+                }
+                Outcome::Ok(())
+            })
+        };
+        let tasks: Vec<_> = (0..TASKS).map(send_all).collect();
+        for task in tasks {
+            task.await.expect("no panic")?;
+        }
+
+        let mut consumer = from_beginning(&client).assign_all(&topic).await?;
+        let mut next_offsets = [0; TASKS as usize];
+        while next_offsets != [RECORDS; TASKS as usize] {
+            let message = consumer.recv().await?;
+            let next = &mut next_offsets[message.partition() as usize];
+            assert_eq!(
+                (message.offset(), text(&message)),
+                (*next, next.to_string())
+            );
+            *next += 1;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_missing_topic_fails_the_delivery_and_not_the_producer() {
+    run(1, |client, topic| async move {
+        let producer = client.producer().build().await?;
+        let missing = producer.send("there is no such topic", "v").await?;
+        assert_contains(&missing.await.unwrap_err(), &["there is no such topic"]);
+
+        assert_eq!(producer.send(&topic, "v").await?.await?.offset, Some(0));
+        Ok(())
+    });
+}
+
+#[test]
+fn records_of_a_dropped_producer_are_still_delivered() {
+    run(1, |client, topic| async move {
+        let producer = client.producer().build().await?;
+        let delivery = producer.send(&topic, "v").await?;
+        drop((producer, client));
+
+        assert_eq!(delivery.await?.offset, Some(0));
+        Ok(())
+    });
+}
+
+#[test]
 fn a_waiting_fetch_does_not_delay_a_producer() {
     run(2, |client, topic| async move {
         let builder = from_beginning(&client).wait_for_bytes(1 << 20, Duration::from_secs(35));

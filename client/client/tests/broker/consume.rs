@@ -77,10 +77,8 @@ pub async fn a_position_that_is_gone_fails_or_moves<R: Runtime>(suite: Suite<R>)
         assert_eq!(error.code(), Some(ErrorCode::OffsetOutOfRange));
         assert_contains(&error, &[&topic, "topic describe"]);
     }
-    let settings = ConsumerSettings {
-        out_of_range: Some(OffsetSpec::Beginning),
-        ..ConsumerSettings::default()
-    };
+    let mut settings = ConsumerSettings::default();
+    settings.out_of_range = Some(OffsetSpec::Beginning);
     let start = Start::Offset(0);
     let consumer = ConsumerHandle::start(&suite.client, settings, &topic, &[0], start).await;
     let consumer = consumer.expect("a consumer");

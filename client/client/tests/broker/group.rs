@@ -5,26 +5,20 @@ use std::time::Duration;
 
 use highwater_base::ErrorCode;
 use highwater_client::calls::{DeleteGroup, DescribeGroup, OffsetDelete, OffsetFetch, OffsetSpec};
-use highwater_client::consumer::ConsumerSettings;
 use highwater_client::driver::any_runtime::GroupConsumer;
 use highwater_client::driver::{GroupConsumerSettings, Runtime};
-use highwater_client::group::{GroupSettings, TopicPartition};
+use highwater_client::group::TopicPartition;
 
 use crate::suite::{Suite, assert_contains, values};
 
 const WAIT: Duration = Duration::from_millis(100);
 
 fn member<R: Runtime>(suite: &Suite<R>, group: &str, topic: &str) -> GroupConsumer<R> {
-    let settings = GroupConsumerSettings {
-        group: GroupSettings {
-            // A member learns of a rebalance by its heartbeat.
-            heartbeat_interval_ms: 200,
-            ..GroupSettings::new(group)
-        },
-        consumer: ConsumerSettings::default(),
-        start: OffsetSpec::Beginning,
-        commit_interval_ms: None,
-    };
+    let mut settings = GroupConsumerSettings::new(group);
+    // A member learns of a rebalance by its heartbeat.
+    settings.group.heartbeat_interval_ms = 200;
+    settings.start = OffsetSpec::Beginning;
+    settings.commit_interval_ms = None;
     GroupConsumer::subscribe(&suite.client, settings, &[topic.to_string()])
 }
 

@@ -15,8 +15,6 @@ mod group;
 mod polling;
 mod produce;
 mod suite;
-#[cfg(feature = "tokio")]
-mod threaded;
 mod transaction;
 
 #[global_allocator]

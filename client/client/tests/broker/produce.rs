@@ -37,10 +37,9 @@ pub async fn records_of_every_codec_come_back_whole<R: Runtime>(suite: Suite<R>)
         Codec::Zstd,
     ] {
         let topic = suite.topic("codec", 1).await;
-        let producer = suite.producer(ProducerSettings {
-            codec,
-            ..ProducerSettings::default()
-        });
+        let mut settings = ProducerSettings::default();
+        settings.codec = codec;
+        let producer = suite.producer(settings);
         let sent = [
             RecordToSend {
                 key: Some(b"key"),
@@ -91,10 +90,9 @@ fn assert_same(sent: &RecordToSend<'_>, found: &FetchedRecord) {
 pub async fn every_kind_of_acknowledgement_delivers<R: Runtime>(suite: Suite<R>) {
     for acks in [Acks::None, Acks::Leader, Acks::All] {
         let topic = suite.topic("acks", 1).await;
-        let producer = suite.producer(ProducerSettings {
-            acks,
-            ..ProducerSettings::default()
-        });
+        let mut settings = ProducerSettings::default();
+        settings.acks = acks;
+        let producer = suite.producer(settings);
         let sent = producer.send_and_wait(&topic, &value_of(b"v")).await;
         let offset = (acks != Acks::None).then_some(0);
         assert_eq!(sent, Ok((0, offset)), "{acks:?}");
@@ -109,13 +107,12 @@ pub async fn every_kind_of_acknowledgement_delivers<R: Runtime>(suite: Suite<R>)
 pub async fn an_idempotent_producer_keeps_order_with_five_in_flight<R: Runtime>(suite: Suite<R>) {
     const RECORDS: usize = 5_000;
     let topic = suite.topic("order", 2).await;
-    let producer = suite.producer(ProducerSettings {
-        // Many small batches, so that five are in flight most of the time.
-        batch_bytes_max: 500,
-        in_flight_per_partition_max: 5,
-        buffer_bytes_max: 16 * 1024,
-        ..ProducerSettings::default()
-    });
+    let mut settings = ProducerSettings::default();
+    // Many small batches, so that five are in flight most of the time.
+    settings.batch_bytes_max = 500;
+    settings.in_flight_per_partition_max = 5;
+    settings.buffer_bytes_max = 16 * 1024;
+    let producer = suite.producer(settings);
     let mut deliveries = Vec::new();
     for number in 0..RECORDS {
         let text = number.to_string();
@@ -152,10 +149,9 @@ pub async fn a_record_too_large_is_refused_where_the_limit_is<R: Runtime>(suite:
     );
     assert_contains(&error, &["batch_bytes_max", "raise it or send less"]);
 
-    let producer = suite.producer(ProducerSettings {
-        batch_bytes_max: 4 * MEGABYTE,
-        ..ProducerSettings::default()
-    });
+    let mut settings = ProducerSettings::default();
+    settings.batch_bytes_max = 4 * MEGABYTE;
+    let producer = suite.producer(settings);
     let error = producer.send_and_wait(&topic, &value_of(&bytes)).await;
     let error = error.expect_err("above the broker's limit");
     assert_eq!(error.code(), Some(ErrorCode::MessageTooLarge), "{error}");
@@ -175,10 +171,9 @@ pub async fn a_record_of_a_megabyte_is_taken_where_the_topic_allows_it<R: Runtim
     let bytes: Vec<u8> = (0..MEGABYTE as u32)
         .map(|at| ((at * 31) >> 3) as u8)
         .collect();
-    let producer = suite.producer(ProducerSettings {
-        batch_bytes_max: MEGABYTE + MEGABYTE / 2,
-        ..ProducerSettings::default()
-    });
+    let mut settings = ProducerSettings::default();
+    settings.batch_bytes_max = MEGABYTE + MEGABYTE / 2;
+    let producer = suite.producer(settings);
     let sent = producer.send_and_wait(&topic, &value_of(&bytes)).await;
     assert_eq!(sent, Ok((0, Some(0))));
     let read = suite.read(&topic, 0, BEGINNING, 1).await;
@@ -208,10 +203,9 @@ pub async fn every_partitioner_agrees_with_other_clients<R: Runtime>(suite: Suit
     ];
     let topic = suite.topic("partitioner", 7).await;
     for (partitioner, hashes) in known {
-        let producer = suite.producer(ProducerSettings {
-            partitioner,
-            ..ProducerSettings::default()
-        });
+        let mut settings = ProducerSettings::default();
+        settings.partitioner = partitioner;
+        let producer = suite.producer(settings);
         for (key, hash) in keys.iter().zip(hashes) {
             let record = RecordToSend {
                 key: Some(key),

@@ -5,9 +5,9 @@ use std::time::Duration;
 use highwater_client::calls::{CommittedOffset, OffsetSpec};
 use highwater_client::driver::any_runtime::{GroupConsumer, TransactionalProducer};
 use highwater_client::driver::{
-    GroupConsumerSettings, GroupOptions, GroupProtocol, Rebalance, Runtime, TransactionSettings,
+    GroupConsumerSettings, GroupProtocol, Rebalance, Runtime, TransactionSettings,
 };
-use highwater_client::group::{GroupSettings, TopicPartition};
+use highwater_client::group::TopicPartition;
 use highwater_client::{Isolation, RecordToSend, TransactionProtocol};
 
 use crate::suite::{Suite, values};
@@ -15,17 +15,12 @@ use crate::suite::{Suite, values};
 const WAIT: Duration = Duration::from_millis(100);
 
 fn member<R: Runtime>(suite: &Suite<R>, topic: &str) -> GroupConsumer<R> {
-    let settings = GroupConsumerSettings {
-        group: GroupSettings::new(topic),
-        consumer: Default::default(),
-        start: OffsetSpec::Beginning,
-        commit_interval_ms: None,
-    };
-    let options = GroupOptions::new(
-        GroupProtocol::Consumer { assignor: None },
-        Isolation::ReadCommitted,
-    );
-    GroupConsumer::subscribe_with(&suite.client, settings, options, &[topic.to_owned()])
+    let mut settings = GroupConsumerSettings::new(topic);
+    settings.protocol = GroupProtocol::Consumer { assignor: None };
+    settings.consumer.isolation = Isolation::ReadCommitted;
+    settings.start = OffsetSpec::Beginning;
+    settings.commit_interval_ms = None;
+    GroupConsumer::subscribe(&suite.client, settings, &[topic.to_owned()])
 }
 
 async fn reads<R: Runtime>(suite: &Suite<R>, member: &GroupConsumer<R>, wanted: &[&str]) {

@@ -155,7 +155,7 @@ async fn find_promotable(named: &Named) -> Result<(Definition, Description), Com
 async fn connect_for_mirror(named: &Named) -> Result<Client, CommandError> {
     let (address, file) = named.common.connect.resolve(Role::Admin)?;
     let mut config = arguments::configure(Role::Admin, address, file.as_slice())?;
-    config.client.client_id = client_id(PROMOTION_ID, &named.name);
+    config.client_id = client_id(PROMOTION_ID, &named.name);
     Ok(arguments::connect(&config).await?)
 }
 

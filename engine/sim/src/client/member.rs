@@ -58,14 +58,12 @@ impl Member {
         // up, and nobody gets that before the next rebalance. So it is in Kafka, and in no client's hands.
         let is_eager = Assignor::protocol(&assignors) == RebalanceProtocol::Eager;
         let is_static = prng.chance(1, 2) && is_eager;
-        let settings = GroupSettings {
-            instance_id: is_static.then(|| format!("instance-{number}")),
-            assignors,
-            session_timeout_ms: SESSION_TIMEOUT_MS,
-            heartbeat_interval_ms: HEARTBEAT_INTERVAL_MS,
-            poll_interval_max_ms: POLL_INTERVAL_MS_MAX,
-            ..GroupSettings::new(GROUP)
-        };
+        let mut settings = GroupSettings::new(GROUP);
+        settings.instance_id = is_static.then(|| format!("instance-{number}"));
+        settings.assignors = assignors;
+        settings.session_timeout_ms = SESSION_TIMEOUT_MS;
+        settings.heartbeat_interval_ms = HEARTBEAT_INTERVAL_MS;
+        settings.poll_interval_max_ms = POLL_INTERVAL_MS_MAX;
         Member {
             number,
             membership: Membership::new(settings.clone(), &[TOPIC.to_owned()]),

@@ -54,10 +54,8 @@ impl Writer {
     /// A producer whose tokens count from this one.
     #[must_use]
     pub fn new(first_token: u64, prng: &mut Prng) -> Writer {
-        let settings = ProducerSettings {
-            delivery_timeout_ms: u64::from(u32::MAX),
-            ..ProducerSettings::default()
-        };
+        let mut settings = ProducerSettings::default();
+        settings.delivery_timeout_ms = u64::from(u32::MAX);
         Writer {
             first_token,
             sent: 0,

@@ -38,13 +38,12 @@ impl Reader {
     /// A reader without partitions.
     #[must_use]
     pub fn new(prng: &mut Prng) -> Reader {
+        let mut settings = ConsumerSettings::default();
+        settings.out_of_range = Some(OffsetSpec::Beginning);
         Reader {
             version: some_version(prng, FETCH_VERSION_MIN, FETCH_VERSION_MAX),
             expects_errors: false,
-            consumer: Consumer::new(ConsumerSettings {
-                out_of_range: Some(OffsetSpec::Beginning),
-                ..ConsumerSettings::default()
-            }),
+            consumer: Consumer::new(settings),
             waiting: BTreeMap::new(),
         }
     }

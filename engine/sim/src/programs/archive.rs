@@ -9,8 +9,8 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::time::Duration;
 
+use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
-use highwater_client::driver::{ClientSettings, Runtime};
 use highwater_sim_machines::network::Network;
 
 pub use self::commands::Mistake;
@@ -44,12 +44,10 @@ impl Site {
                 .map(|it| Network::address(it).to_string()),
         );
         addresses.rotate_left(Lan::unique_bits() as usize % self.machines.len());
-        let settings = ClientSettings {
-            connect_timeout_ms: 100,
-            request_timeout_ms: 2_000,
-            call_timeout_ms: 2_000,
-            ..settings()
-        };
+        let mut settings = settings();
+        settings.connect_timeout_ms = 100;
+        settings.request_timeout_ms = 2_000;
+        settings.call_timeout_ms = 2_000;
         patiently("connecting", async || {
             Client::connect(&addresses.join(","), settings.clone()).await
         })

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use highwater_base::prng::Prng;
 use highwater_client::ClientError;
+use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
-use highwater_client::driver::{ClientSettings, Runtime};
 
 use super::{bootstrap_from, make_topic, patiently, settings};
 use crate::client::new_topic;
@@ -63,12 +63,10 @@ impl Session {
             return client.clone();
         }
         let bootstrap = bootstrap_from(&self.scene, self.prng.below(60) as usize);
-        let settings = ClientSettings {
-            connect_timeout_ms: 200,
-            request_timeout_ms: 2_000,
-            call_timeout_ms: 2_000,
-            ..settings()
-        };
+        let mut settings = settings();
+        settings.connect_timeout_ms = 200;
+        settings.request_timeout_ms = 2_000;
+        settings.call_timeout_ms = 2_000;
         let client = patiently("connecting", async || {
             Client::connect(&bootstrap, settings.clone()).await
         })

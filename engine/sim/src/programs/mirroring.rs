@@ -88,11 +88,10 @@ impl Host for Copier {
 }
 
 fn impatient(id: &str) -> ClientSettings {
-    ClientSettings {
-        client_id: id.into(),
-        call_timeout_ms: 500,
-        ..settings()
-    }
+    let mut settings = settings();
+    settings.client_id = id.into();
+    settings.call_timeout_ms = 500;
+    settings
 }
 
 impl Site {

@@ -44,21 +44,20 @@ fn is_busy(scene: &Shared) -> bool {
 }
 
 fn settings() -> ClientSettings {
-    ClientSettings {
-        client_id: "program".to_owned(),
-        connect_timeout_ms: 1_000,
-        request_timeout_ms: 4_000,
-        call_timeout_ms: 60_000,
-    }
+    let mut settings = ClientSettings::default();
+    settings.client_id = "program".to_owned();
+    settings.connect_timeout_ms = 1_000;
+    settings.request_timeout_ms = 4_000;
+    settings.call_timeout_ms = 60_000;
+    settings
 }
 
 /// A producer that never gives a record up.
 fn producer_settings() -> ProducerSettings {
-    ProducerSettings {
-        delivery_timeout_ms: u64::from(u32::MAX),
-        request_timeout_ms: 2_000,
-        ..ProducerSettings::default()
-    }
+    let mut settings = ProducerSettings::default();
+    settings.delivery_timeout_ms = u64::from(u32::MAX);
+    settings.request_timeout_ms = 2_000;
+    settings
 }
 
 async fn pause(prng: &mut Prng, ms_max: u64) {
@@ -280,11 +279,9 @@ async fn follow(
 ) -> ConsumerHandle<Lan> {
     patiently("consuming", async || {
         let start = Start::At(OffsetSpec::Beginning);
-        let settings = ConsumerSettings {
-            rack: rack.clone(),
-            out_of_range: Some(OffsetSpec::Beginning),
-            ..ConsumerSettings::default()
-        };
+        let mut settings = ConsumerSettings::default();
+        settings.rack = rack.clone();
+        settings.out_of_range = Some(OffsetSpec::Beginning);
         ConsumerHandle::start(client, settings, TOPIC, partitions, start).await
     })
     .await

@@ -75,10 +75,9 @@ impl Contents {
             };
             let partitions = Vec::from_iter(0..count);
             let consumer = patiently("consuming", async || {
-                let settings = ConsumerSettings {
-                    out_of_range: Some(OffsetSpec::Beginning),
-                    ..ConsumerSettings::default()
-                };
+                let mut settings = ConsumerSettings::default();
+                settings.out_of_range = Some(OffsetSpec::Beginning);
+                settings.isolation = Isolation::ReadCommitted;
                 ConsumerHandle::start(
                     &client,
                     settings,
@@ -88,8 +87,7 @@ impl Contents {
                 )
                 .await
             })
-            .await
-            .with_isolation(Isolation::ReadCommitted);
+            .await;
             while let Some(fetched) = consumer.next_before_end().await.expect("all can be read") {
                 all.logs
                     .entry((topic, fetched.partition))

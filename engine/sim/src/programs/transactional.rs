@@ -11,9 +11,9 @@ use highwater_client::driver::any_runtime::{
     Client, ConsumerHandle, GroupConsumer, TransactionalProducer,
 };
 use highwater_client::driver::{
-    GroupConsumerSettings, GroupOptions, GroupProtocol, Runtime, TransactionSettings,
+    GroupConsumerSettings, GroupProtocol, Runtime, TransactionSettings,
 };
-use highwater_client::group::{Assignor, GroupSettings, TopicPartition};
+use highwater_client::group::{Assignor, TopicPartition};
 use highwater_client::{
     ClientError, ErrorCode, ErrorKind, FetchedRecord, Isolation, RecordToSend, TransactionProtocol,
 };
@@ -219,31 +219,21 @@ pub async fn process(scene: Shared, mut prng: Prng) {
 }
 
 fn join(client: &Client<Lan>, prng: &mut Prng) -> GroupConsumer<Lan> {
-    let group = GroupSettings {
-        session_timeout_ms: 1_000,
-        heartbeat_interval_ms: 50,
-        poll_interval_max_ms: 400,
-        assignors: vec![Assignor::CooperativeSticky],
-        ..GroupSettings::new(GROUP)
-    };
-    let settings = GroupConsumerSettings {
-        group,
-        consumer: reading(None),
-        start: OffsetSpec::Beginning,
-        commit_interval_ms: None,
-    };
-    let protocol = match pick(prng, &["", "uniform", "range"]) {
+    let mut settings = GroupConsumerSettings::new(GROUP);
+    settings.group.session_timeout_ms = 1_000;
+    settings.group.heartbeat_interval_ms = 50;
+    settings.group.poll_interval_max_ms = 400;
+    settings.group.assignors = vec![Assignor::CooperativeSticky];
+    settings.consumer = reading(None);
+    settings.start = OffsetSpec::Beginning;
+    settings.commit_interval_ms = None;
+    settings.protocol = match pick(prng, &["", "uniform", "range"]) {
         "" => GroupProtocol::Classic,
         name => GroupProtocol::Consumer {
             assignor: Some(name.to_owned()),
         },
     };
-    GroupConsumer::subscribe_with(
-        client,
-        settings,
-        GroupOptions::new(protocol, Isolation::ReadCommitted),
-        &[PAYMENTS.to_owned()],
-    )
+    GroupConsumer::subscribe(client, settings, &[PAYMENTS.to_owned()])
 }
 
 /// False if the transaction is to be aborted.
@@ -279,12 +269,12 @@ async fn process_once(
 }
 
 fn reading(rack: Option<String>) -> ConsumerSettings {
-    ConsumerSettings {
-        rack,
-        partition_max_bytes: 10_000,
-        max_wait_ms: 200,
-        ..ConsumerSettings::default()
-    }
+    let mut settings = ConsumerSettings::default();
+    settings.rack = rack;
+    settings.partition_max_bytes = 10_000;
+    settings.max_wait_ms = 200;
+    settings.isolation = Isolation::ReadCommitted;
+    settings
 }
 
 pub(super) async fn reader(
@@ -304,9 +294,7 @@ pub(super) async fn reader_from(
     let start = async || {
         ConsumerHandle::start(client, reading(rack.clone()), topic, &PARTITIONS, from).await
     };
-    patiently("consuming", start)
-        .await
-        .with_isolation(Isolation::ReadCommitted)
+    patiently("consuming", start).await
 }
 
 /// Reads the replicas of a rack, and sometimes starts over.

@@ -8,7 +8,7 @@ use crate::async_api::subscription::{Subscription, checked_topics};
 use crate::async_api::{Client, millis};
 use crate::config::Config;
 use crate::consumer::Start;
-use crate::driver::{GroupConsumerSettings, GroupOptions, GroupProtocol, on_tokio};
+use crate::driver::{GroupConsumerSettings, GroupProtocol, on_tokio};
 use crate::{ClientError, Isolation};
 
 /// The settings of a consumer, from [`Client::consumer`].
@@ -38,7 +38,7 @@ impl ConsumerBuilder {
 
     /// Skips aborted transactions, and waits for open ones: `isolation.level=read_committed`.
     pub fn read_committed(mut self) -> Self {
-        self.config.isolation = Isolation::ReadCommitted;
+        self.config.consumer.isolation = Isolation::ReadCommitted;
         self
     }
 
@@ -113,16 +113,15 @@ impl ConsumerBuilder {
         };
 
         config.group.group = group.to_owned();
-        let options = GroupOptions::new(config.protocol, config.isolation);
         let settings = GroupConsumerSettings {
             group: config.group,
             consumer: config.consumer,
+            protocol: config.protocol,
             start,
             commit_interval_ms: config.commit_interval_ms,
         };
         Consumer::start(&self.client, async move |client| {
-            let member =
-                on_tokio::GroupConsumer::subscribe_with(&client, settings, options, &topics);
+            let member = on_tokio::GroupConsumer::subscribe(&client, settings, &topics);
             Ok(Source::Group(
                 Box::new(member),
                 Subscription { client, topics },
@@ -171,17 +170,16 @@ impl ConsumerBuilder {
                 &partitions,
                 start,
             );
-            let handle = handle.await?.with_isolation(config.isolation);
+            let handle = handle.await?;
 
             // The caller relies on getting every record that is sent after this returns.
-            let deadline_ns = client.now().plus_ms(config.client.call_timeout_ms);
+            let deadline_ns = client.now().plus_ms(config.call_timeout_ms);
             let is_placed = |partition: &i32| handle.position(&topic, *partition).is_some();
             while start == Start::END && !partitions.iter().all(is_placed) {
                 if client.now().reached(deadline_ns) {
                     // A position that cannot be looked up may have a final error too.
                     handle.poll_batch()?;
-                    let (what, timeout_ms) =
-                        ("the look-up of the end", config.client.call_timeout_ms);
+                    let (what, timeout_ms) = ("the look-up of the end", config.call_timeout_ms);
                     return Err(handle
                         .trouble()
                         .unwrap_or(ClientError::Timeout { what, timeout_ms }));

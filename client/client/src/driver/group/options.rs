@@ -1,8 +1,6 @@
-//! What a group consumer can do beyond its settings.
+//! The protocols of a group consumer, and its rebalances.
 
 use std::collections::BTreeSet;
-
-use highwater_base::transaction::Isolation;
 
 use crate::group::TopicPartition;
 
@@ -16,24 +14,6 @@ pub enum GroupProtocol {
     /// The broker does (KIP-848), with `uniform`, `range` or its default. It also decides the session
     /// timeout and the heartbeat interval.
     Consumer { assignor: Option<String> },
-}
-
-/// For `GroupConsumer::subscribe_with`.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct GroupOptions {
-    pub protocol: GroupProtocol,
-    pub isolation: Isolation,
-}
-
-impl GroupOptions {
-    #[must_use]
-    pub fn new(protocol: GroupProtocol, isolation: Isolation) -> GroupOptions {
-        GroupOptions {
-            protocol,
-            isolation,
-        }
-    }
 }
 
 /// What `GroupConsumer::poll_with` tells its callback. No set is empty.

@@ -170,10 +170,9 @@ impl Site {
                 return Ok(BTreeMap::new());
             }
             let start = Start::Offset(first.max(log_start));
-            let consumer =
-                ConsumerHandle::start(client, ConsumerSettings::default(), topic, &[0], start)
-                    .await?;
-            let consumer = consumer.with_isolation(isolation);
+            let mut settings = ConsumerSettings::default();
+            settings.isolation = isolation;
+            let consumer = ConsumerHandle::start(client, settings, topic, &[0], start).await?;
 
             let mut served = BTreeMap::new();
             while served.range(last..).next().is_none()

@@ -77,11 +77,10 @@ impl Session {
     /// Reads up to the last stable offset, and waits until that is at least `end`.
     async fn read(&mut self, (topic, partition): Address, end: i64) -> Result<Log, ClientError> {
         let client = self.client().await;
-        let settings = ConsumerSettings {
-            max_wait_ms: 50,
-            out_of_range: None,
-            ..ConsumerSettings::default()
-        };
+        let mut settings = ConsumerSettings::default();
+        settings.max_wait_ms = 50;
+        settings.out_of_range = None;
+        settings.isolation = Isolation::ReadCommitted;
         let consumer = ConsumerHandle::start(
             &client,
             settings,
@@ -89,8 +88,7 @@ impl Session {
             &[partition],
             Start::At(OffsetSpec::Beginning),
         )
-        .await?
-        .with_isolation(Isolation::ReadCommitted);
+        .await?;
         let mut log = Log::new();
         loop {
             while let Some(fetched) = consumer.next_before_end().await? {

@@ -72,7 +72,7 @@ impl Drop for Results {
 /// Resolves to partition and offset of a record, or to why it was not delivered.
 #[derive(Debug)]
 #[must_use = "a record is sent whether or not its delivery is awaited"]
-pub struct DeliveryFuture {
+pub(super) struct DeliveryFuture {
     slots: Arc<Mutex<Slots>>,
     index: usize,
 }

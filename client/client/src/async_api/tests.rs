@@ -1,6 +1,7 @@
 //! What needs no broker; the rest is in the suite against real ones.
 
 use super::*;
+use crate::ClientError;
 
 fn is_send_and_sync<T: Send + Sync>() {}
 
@@ -11,9 +12,9 @@ fn handles_and_their_futures_may_be_sent_and_shared() {
     is_send_and_sync::<Client>();
     is_send_and_sync::<Producer>();
     is_send_and_sync::<Consumer>();
-    is_send_and_sync::<GroupConsumer>();
-    is_send_and_sync::<DeliveryFuture>();
-    is_send(&Client::connect("", ClientSettings::default()));
+    is_send_and_sync::<Worker>();
+    is_send_and_sync::<Delivery>();
+    is_send(&Client::connect(""));
 }
 
 #[test]
@@ -26,7 +27,7 @@ fn a_broker_that_is_not_there_is_an_error_from_the_clients_thread() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .expect("a runtime without I/O and time");
-    let connected = runtime.block_on(Client::connect(&address, ClientSettings::default()));
+    let connected = runtime.block_on(Client::connect(&address));
     let error = connected.expect_err("no process answers");
     assert!(matches!(error, ClientError::Connect { .. }), "{error}");
 }

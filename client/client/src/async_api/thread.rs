@@ -1,23 +1,7 @@
-//! Handles that may be sent and shared, for programs on tokio's multi-threaded runtime.
+//! The thread of a client, on which the driver runs inside a `LocalSet`.
 //!
-//! A [`Client`] has a thread of its own, on which the driver runs inside a `LocalSet`. Handles talk
-//! to it through bounded channels: a caller waits when [`JOBS_WAITING_MAX`],
-//! [`RECORDS_WAITING_MAX`] or [`COMMANDS_WAITING_MAX`] of its kind are in front of it, and a
-//! consumer's fetching waits when [`FETCHED_WAITING_MAX`] of its answers were not taken. The thread
-//! ends when the last handle is gone and what was sent is delivered or failed; it is never joined.
-//! A program that has to be sure of its records awaits their deliveries, or `flush`.
-//!
-//! Handles work under any runtime: nothing in them needs tokio's reactor or timer.
-
-mod consumer;
-mod group;
-mod producer;
-#[cfg(test)]
-mod tests;
-
-pub use consumer::{Consumer, Records};
-pub use group::GroupConsumer;
-pub use producer::{DeliveryFuture, OwnedRecord, Producer};
+//! Handles reach it through bounded queues, and need neither tokio's reactor nor its timer. The thread
+//! ends when the last handle is gone and every job has finished. It is never joined.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -28,51 +12,28 @@ use tokio::task::JoinSet;
 use crate::calls::{Call, Target};
 use crate::driver::{ClientSettings, on_tokio};
 use crate::error::ClientError;
-use crate::security::Security;
 
 /// Jobs that the client's thread has not begun. Begun ones are as many as callers wait for.
-pub const JOBS_WAITING_MAX: usize = 64;
-/// Records handed to a producer that its buffer has not taken.
-pub const RECORDS_WAITING_MAX: usize = 1024;
-/// Answers of a consumer that its caller has not taken.
-pub const FETCHED_WAITING_MAX: usize = 2;
-/// Commands to a group's consumer that it has not begun.
-pub const COMMANDS_WAITING_MAX: usize = 8;
+const JOBS_WAITING_MAX: usize = 64;
 
 type Job = Box<dyn FnOnce(on_tokio::Client) -> Task + Send>;
 type Task = Pin<Box<dyn Future<Output = ()>>>;
 
-/// See the module. Clones share the thread.
+/// Sends jobs to the client's thread. Clones share the thread.
 #[derive(Clone, Debug)]
-pub struct Client {
+pub(super) struct Thread {
     jobs: mpsc::Sender<Job>,
 }
 
-impl Client {
-    /// Starts the thread, connects to one of `bootstrap` (comma-separated `HOST:PORT`) and learns
-    /// about the brokers.
-    ///
-    /// # Errors
-    /// None of them answers, or the system has no thread to give.
-    pub async fn connect(bootstrap: &str, settings: ClientSettings) -> Result<Client, ClientError> {
-        Client::connect_secure(bootstrap, settings, Security::default()).await
-    }
-
-    /// The same with TLS, SASL or both.
-    ///
-    /// # Errors
-    /// As [`Client::connect`], or the handshake or the login fails.
-    pub async fn connect_secure(
-        bootstrap: &str,
-        settings: ClientSettings,
-        security: Security,
-    ) -> Result<Self, ClientError> {
+impl Thread {
+    /// Starts the thread, connects to one of `bootstrap` and learns about the brokers.
+    pub async fn connect(bootstrap: &str, settings: ClientSettings) -> Result<Thread, ClientError> {
         let (jobs, waiting) = mpsc::channel(JOBS_WAITING_MAX);
         let (reply, connected) = oneshot::channel();
         let bootstrap = bootstrap.to_string();
         start_thread(move || {
             let ran = on_tokio::block_on(async {
-                match on_tokio::Client::connect_secure(&bootstrap, settings, security).await {
+                match on_tokio::Client::connect(&bootstrap, settings).await {
                     Ok(client) => {
                         let _ = reply.send(Ok(()));
                         serve(client, waiting).await;
@@ -86,13 +47,10 @@ impl Client {
             drop(ran);
         })?;
         connected.await.map_err(|_| ClientError::Ended)??;
-        Ok(Client { jobs })
+        Ok(Thread { jobs })
     }
 
     /// Runs a call where it belongs; see `call` of the driver's client.
-    ///
-    /// # Errors
-    /// The last failure.
     pub async fn call<C>(&self, target: Target, call: C) -> Result<C::Answer, ClientError>
     where
         C: Call + Send + 'static,
@@ -103,9 +61,6 @@ impl Client {
     }
 
     /// Runs a call at a group's coordinator.
-    ///
-    /// # Errors
-    /// The last failure.
     pub async fn call_coordinator<C>(&self, group: &str, call: C) -> Result<C::Answer, ClientError>
     where
         C: Call + Send + 'static,
@@ -118,9 +73,6 @@ impl Client {
 
     /// Runs something with the driver's client on the client's thread. It goes on when the returned
     /// future is dropped.
-    ///
-    /// # Errors
-    /// The client has ended.
     pub async fn run<T, F>(&self, work: F) -> Result<T, ClientError>
     where
         T: Send + 'static,
@@ -134,7 +86,7 @@ impl Client {
         answer.await.map_err(|_| ClientError::Ended)
     }
 
-    pub(crate) async fn begin<F>(&self, work: F) -> Result<(), ClientError>
+    pub async fn begin<F>(&self, work: F) -> Result<(), ClientError>
     where
         F: AsyncFnOnce(on_tokio::Client) + Send + 'static,
     {

@@ -8,9 +8,10 @@ use std::sync::Mutex;
 use highwater_base::Timestamp;
 use tokio::sync::{Notify, oneshot};
 
+use super::lock;
 use super::results::{DeliveryFuture, Results};
-use super::{OwnedRecord, lock};
-use crate::threaded::RECORDS_WAITING_MAX;
+use crate::async_api::RECORDS_WAITING_MAX;
+use crate::async_api::record::{BorrowedHeader, Record, borrow_headers};
 use crate::{ClientError, RecordToSend};
 
 /// The queue is also full once its keys and values have so many bytes.
@@ -42,7 +43,7 @@ impl Records {
         Some(start..self.bytes.len())
     }
 
-    fn push(&mut self, topic: &str, record: &mut OwnedRecord) {
+    fn push(&mut self, topic: &str, record: &mut Record) {
         if self.topics.last().is_none_or(|last| last != topic) {
             self.topics.push(topic.to_owned());
         }
@@ -62,7 +63,7 @@ impl Records {
     }
 
     /// A record's topic, the record without its headers, and those.
-    pub fn get(&self, index: usize) -> (&str, RecordToSend<'_>, Vec<super::BorrowedHeader<'_>>) {
+    pub fn get(&self, index: usize) -> (&str, RecordToSend<'_>, Vec<BorrowedHeader<'_>>) {
         let entry = &self.entries[index];
         let record = RecordToSend {
             key: entry.key.clone().map(|range| &self.bytes[range]),
@@ -74,7 +75,7 @@ impl Records {
         (
             &self.topics[entry.topic],
             record,
-            super::borrow_headers(&entry.headers),
+            borrow_headers(&entry.headers),
         )
     }
 }
@@ -152,7 +153,7 @@ impl Queue {
     pub async fn send(
         &self,
         topic: &str,
-        mut record: OwnedRecord,
+        mut record: Record,
     ) -> Result<DeliveryFuture, ClientError> {
         self.add(|waiting| {
             if !matches!(waiting.commands.last(), Some(Command::Send(..))) {
