@@ -54,18 +54,17 @@ def test_json_records_of_a_missing_partition_are_partitioned_by_key(args: Namesp
         assert "no partition 7" in shell.run(explicit, 1)[1]
 
 
-def test_keys_and_key_separators_of_both_releases_work(args: Namespace) -> None:
+def test_a_key_is_never_taken_for_a_separator(args: Namespace) -> None:
     with on_a_node(args) as (shell, _):
-        for number, (flags, stored, warning) in enumerate((
-            ("-k :", r"a=b\c", "deprecated"),
-            ("-k '\\'", "a:b=c", "deprecated"),
-            ("--key-separator '\\'", "a:b=c", ""),
-            ("--key :", r":=a:b\c", ""),
-            ("-k x", r"x=a:b\c", ""),
-            ("-k : -K ,", r":=a:b\c", ""),
-            ("-k ' '", r" =a:b\c", "--key-separator"),
+        for number, (flags, stored) in enumerate((
+            ("-K :", r"a=b\c"),
+            ("--key-separator '\\'", "a:b=c"),
+            ("--key :", r":=a:b\c"),
+            ("-k :", r":=a:b\c"),
+            ("-k x", r"x=a:b\c"),
+            ("-k : -K ,", r":=a:b\c"),
         )):
             shell.run(f"highwater topic create t{number} -p 1")
             errors = shell.run(rf"echo 'a:b\c' | highwater produce t{number} {flags}")[1]
-            assert warning in errors and bool(errors) == bool(warning), f"{flags}: {errors}"
+            assert not errors, f"{flags}: {errors}"
             assert shell.output(READ.format(f"t{number}")) == f"{stored}\n", flags

@@ -36,7 +36,7 @@ TABLE, LEDGER, GUARDED = "users", "ledger", "guarded"
 HISTORY = "history"
 RETRIES, ABORTS = "retries", 6
 RIGHT = ("--user=app", "--operation=read", f"--topic={GUARDED}")
-SMALL = ("first_segment_bytes=65536", "zero_ahead_bytes=65536", "offsets_topic_partitions=1")
+SMALL = ("first_segment_bytes=65536", "offsets_topic_partitions=1")
 RETENTION = "topic.retention.ms=-1"
 # The archives grow older than the default retention of offsets.
 KEEP_OFFSETS = "offsets_retention_minutes=2147483647"

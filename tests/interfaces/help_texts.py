@@ -8,7 +8,6 @@ from pathlib import Path
 TIMEOUT_S = 60
 # The help does not list these, so each is tried.
 HIDDEN_ALIASES = {
-    "bench produce": "--create-partitions",
     "consume": "-c -G --brokers --count --max-messages --num --partitions",
     "produce": "-c --tombstone",
     "topic create": "--replicas",

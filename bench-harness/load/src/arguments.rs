@@ -82,7 +82,7 @@ pub struct LoadArguments {
     #[command(flatten)]
     pub common: CommonArguments,
     /// Partitions of the topic where it is made.
-    #[arg(long, alias = "create-partitions", value_name = "N",
+    #[arg(long, value_name = "N",
           value_parser = clap::value_parser!(i32).range(1..=100_000))]
     pub partitions: Option<i32>,
 

@@ -96,11 +96,8 @@ pub(super) struct RecordArguments {
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = key_separator)]
     pub key_separator: Option<Delimiter>,
     /// Key of every record that has none of its own.
-    #[arg(long, value_name = "TEXT")]
+    #[arg(short, long, value_name = "TEXT")]
     pub key: Option<String>,
-    /// Same as --key. Deprecated: a single punctuation character is read as --key-separator instead.
-    #[arg(short = 'k', value_name = "TEXT", conflicts_with_all = ["key", "raw"])]
-    short_key: Option<String>,
     /// A header of every record; may be repeated.
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = key_value)]
     pub headers: Vec<(String, String)>,
@@ -148,30 +145,6 @@ pub(super) struct DeliveryArguments {
     /// The broker aborts it after `-X transaction.timeout.ms`, a minute by default.
     #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub transactional_id: Option<String>,
-}
-
-impl ProduceArguments {
-    /// Resolves `-k`, which was the key separator in the first release and the key in the second.
-    /// Returns a warning if the value looks like a separator.
-    pub(super) fn resolve_short_key(&mut self) -> Option<String> {
-        let text = self.record.short_key.take()?;
-        let may_be_separator = !self.input.json && self.record.key_separator.is_none();
-        let warning = match text.as_bytes() {
-            [byte] if may_be_separator && byte.is_ascii_punctuation() => {
-                self.record.key_separator = Some(Delimiter(vec![*byte]));
-                return Some(format!(
-                    "-k {text:?} is read as the key separator, which is deprecated; use -K or \
-                     --key-separator for a separator, or --key for a key"
-                ));
-            }
-            [byte] if may_be_separator && byte.is_ascii_whitespace() => Some(format!(
-                "-k {text:?} is read as the key of every record; use -K or --key-separator for a separator"
-            )),
-            _ => None,
-        };
-        self.record.key = Some(text);
-        warning
-    }
 }
 
 impl DeliveryArguments {

@@ -25,16 +25,13 @@ use self::sender::Sender;
 use self::writer::Writer;
 use crate::CommandError;
 use crate::interrupt::{Interrupt, LOOK_EVERY};
-use crate::output::{Waiting, complain, counted, grouped, print, warn};
+use crate::output::{Waiting, complain, counted, grouped, print};
 use crate::progress::Progress;
 
 /// How often a new reason for waiting is reported, in looks.
 const LOOKS_PER_REPORT: u32 = 10;
 
-pub async fn run(mut arguments: ProduceArguments) -> Result<(), CommandError> {
-    if let Some(warning) = arguments.resolve_short_key() {
-        warn(&warning);
-    }
+pub async fn run(arguments: ProduceArguments) -> Result<(), CommandError> {
     let arguments = &arguments;
     if let Some(listing) = arguments.settings.listing() {
         return Ok(print(&listing)?);

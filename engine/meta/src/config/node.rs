@@ -150,7 +150,6 @@ pub struct NodeConfig {
     pub accept_lost_journal: u64,
     pub large_write_bytes: usize,
     pub first_segment_bytes: u64,
-    pub zero_ahead_bytes: u64,
     pub log_retention_check_interval_ms: usize,
     pub producer_id_expiration_ms: i64,
     pub fetch_bytes_max: usize,
