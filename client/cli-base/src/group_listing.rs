@@ -5,16 +5,12 @@ use std::collections::BTreeMap;
 use highwater_client::ClientError;
 use highwater_client::calls::{GroupList, ListGroups, ListedGroup};
 use highwater_client::driver::on_tokio::Client;
+use highwater_client::driver::{Coordinators, Responses};
 
 use crate::CommandError;
-use crate::coordinators::{self, Coordinators, Responses};
+use crate::coordinators;
 
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-
-const COORDINATORS: Coordinators = Coordinators {
-    topic: OFFSETS_TOPIC,
-    subjects: "groups",
-};
+pub const OFFSETS_TOPIC: &str = Coordinators::GROUPS.topic;
 
 #[derive(Debug, Default)]
 pub struct Listing {
@@ -26,7 +22,7 @@ pub struct Listing {
 }
 
 fn is_damaged(responses: &Responses<GroupList>) -> bool {
-    responses.found.iter().any(|it| !it.is_complete)
+    responses.loss().is_some()
 }
 
 impl Listing {
@@ -35,7 +31,7 @@ impl Listing {
         let states = states.to_vec();
         let call = ListGroups { states };
         Ok(Listing::of(
-            COORDINATORS.ask(client, &call, is_damaged).await?,
+            Coordinators::GROUPS.ask(client, &call, is_damaged).await?,
         ))
     }
 
@@ -43,16 +39,21 @@ impl Listing {
     pub async fn fetch_once(client: &Client, states: &[String]) -> Result<Listing, ClientError> {
         let states = states.to_vec();
         let call = ListGroups { states };
-        Ok(Listing::of(COORDINATORS.ask_once(client, &call).await?))
+        Ok(Listing::of(
+            Coordinators::GROUPS.ask_once(client, &call).await?,
+        ))
     }
 
     fn of(responses: Responses<GroupList>) -> Listing {
         let is_damaged = is_damaged(&responses);
-        let groups = responses.found.into_iter().flat_map(|it| it.groups);
+        let groups = responses
+            .found
+            .into_iter()
+            .flat_map(|(_, list)| list.groups);
         Listing {
             groups: groups.map(|it| (it.group.clone(), it)).collect(),
             is_damaged,
-            gaps: responses.gaps,
+            gaps: coordinators::sentences(Coordinators::GROUPS, "groups", &responses.gaps),
         }
     }
 

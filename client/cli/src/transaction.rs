@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use highwater_cli_base::coordinators::{self, Coordinators, Responses};
+use highwater_cli_base::coordinators;
 use highwater_client::ClientError;
 use highwater_client::calls::{
     AbortInPartition, DescribeProducers, DescribeTransaction, DescribedTransaction,
     InitTransactions, ListTransactions, ListedTransaction,
 };
 use highwater_client::driver::on_tokio::Client;
+use highwater_client::driver::{Coordinators, Responses};
 use highwater_client::group::TopicPartition;
 use serde_json::{Value, json};
 
@@ -26,10 +27,7 @@ pub(crate) const HELP: &str = "Examples:
   highwater transaction describe billing-1
   highwater transaction abort billing-1";
 
-const COORDINATORS: Coordinators = Coordinators {
-    topic: "__transaction_state",
-    subjects: "transactions",
-};
+const COORDINATORS: Coordinators = Coordinators::TRANSACTIONS;
 
 const STATES: [&str; 6] = [
     "Empty",
@@ -184,16 +182,17 @@ impl Listing {
 
 async fn listed(client: &Client, states: Vec<String>) -> Result<Listing, ClientError> {
     let call = ListTransactions { states };
-    let is_rejected = |it: &Responses<_>| it.rejection.is_some();
+    let is_rejected = |it: &Responses<_>| it.rejection().is_some();
     let responses = COORDINATORS.ask(client, &call, is_rejected).await?;
-    if let Some(error) = responses.rejection {
-        return Err(error);
+    if let Some(error) = responses.rejection() {
+        return Err(error.clone());
     }
 
-    let found = responses.found.into_iter().flatten();
+    let gaps = coordinators::sentences(COORDINATORS, "transactions", &responses.gaps);
+    let found = responses.found.into_iter().flat_map(|(_, list)| list);
     Ok(Listing {
         by_id: found.map(|it| (it.id.clone(), it)).collect(),
-        failure: coordinators::failure(&responses.gaps),
+        failure: coordinators::failure(&gaps),
         is_unverified: responses.is_unverified,
     })
 }

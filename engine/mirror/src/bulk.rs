@@ -1,7 +1,6 @@
 //! Questions about many partitions, topics or groups, in a number of round trips that does not grow with
 //! them. Each resource gets its own result, so one that fails does not hide the others.
 
-pub(crate) mod all_groups;
 pub(crate) mod groups;
 pub(crate) mod partitions;
 pub(crate) mod settings;

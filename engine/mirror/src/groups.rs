@@ -20,7 +20,7 @@ use highwater_meta::mirror::account::{Entry, Subject, Weight};
 
 use crate::MirrorError;
 use crate::bulk::groups::{self, Group, Offsets, Standing};
-use crate::bulk::{all_groups, pipelined, take};
+use crate::bulk::{pipelined, take};
 use crate::sites::Sites;
 use crate::topics::Selection;
 
@@ -137,7 +137,7 @@ impl<R: Runtime> Sites<R> {
         }
 
         let (all, errors) = match is_final {
-            true => all_groups::list(&self.source).await,
+            true => groups::list_all(&self.source).await,
             false => groups::list(&self.source).await,
         };
         let selected = all.into_values().filter(|it| selection.has_group(&it.name));

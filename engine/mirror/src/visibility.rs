@@ -9,8 +9,7 @@ use highwater_client::driver::Runtime;
 use highwater_meta::mirror::account::{Entry, Subject, Weight};
 use highwater_security::acl::AclFilter;
 
-use crate::bulk::all_groups::OFFSETS_TOPIC;
-use crate::bulk::groups::coordinators;
+use crate::bulk::groups::{OFFSETS_TOPIC, coordinators};
 use crate::error::is_denial;
 use crate::security::Names;
 use crate::sites::Sites;

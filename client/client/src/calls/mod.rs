@@ -18,6 +18,7 @@ mod group_membership;
 mod group_offsets;
 mod group_standing;
 mod health;
+mod leadership;
 mod log_dirs;
 mod metadata;
 mod offsets;
@@ -68,6 +69,7 @@ pub use group_offsets::{
 };
 pub use group_standing::{FetchStanding, GroupStanding, Standing};
 pub use health::{DescribeHealth, NodeCondition, NodeHealth};
+pub use leadership::ConfirmLeadership;
 pub use log_dirs::{
     DescribeDisks, DescribeLogDirs, DescribeVolumes, LogDirectory, PartitionOnDisk,
 };

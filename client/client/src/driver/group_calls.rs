@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use highwater_base::ErrorCode;
 
 use super::client::{Client, RETRY_BACKOFF};
+use super::coordinators::{Coordinators, Responses};
 use super::runtime::Runtime;
 use crate::calls::{
     Call, Coordinator, DescribeConsumerGroup, DescribeGroup, DescribeShareGroup,
-    DescribeStreamsGroup, DescribedGroup, FindCoordinator, FindTransactionCoordinator, ListGroups,
-    ListedGroup, OffsetSpec, ResetShareOffsets, Target,
+    DescribeStreamsGroup, DescribedGroup, FindCoordinator, FindTransactionCoordinator, GroupList,
+    ListGroups, ListedGroup, OffsetSpec, ResetShareOffsets, Target,
 };
 use crate::error::{ClientError, ErrorKind};
 use crate::group::TopicPartition;
@@ -177,69 +178,46 @@ impl<R: Runtime> Client<R> {
             .inspect(|_| known.set(Some(id)))
     }
 
-    /// The groups of all brokers, by name.
+    /// The groups of all coordinators, by name. During a failover it waits for the new coordinators.
     ///
     /// # Errors
-    /// A broker does not answer or lacks groups: a list without them would be wrong.
+    /// A coordinator does not answer or lacks groups: a list without them would be wrong.
     pub async fn list_groups(
         &self,
         states: &[String],
     ) -> Result<BTreeMap<String, ListedGroup>, ClientError> {
-        let (groups, is_complete) = self.list_known_groups(states).await?;
-        match is_complete {
-            true => Ok(groups),
-            false => Err(ClientError::Broker {
-                subject: "the list of groups".to_string(),
-                code: ErrorCode::KafkaStorageError,
-                detail: None,
-            }),
-        }
-    }
-
-    /// The groups that are known to all brokers, by name, and whether there can be no others.
-    ///
-    /// # Errors
-    /// A broker does not answer.
-    pub async fn list_known_groups(
-        &self,
-        states: &[String],
-    ) -> Result<(BTreeMap<String, ListedGroup>, bool), ClientError> {
-        let mut first_error = None;
-        let keep_first = |_, error| first_error = first_error.take().or(Some(error));
-        let known = self.list_reachable_groups(states, keep_first).await?;
-        first_error.map_or(Ok(known), Err)
-    }
-
-    /// As [`Client::list_known_groups`], but a broker that does not respond is passed to `on_error` and
-    /// left out.
-    ///
-    /// # Errors
-    /// No broker responds to the request for the list of brokers.
-    pub async fn list_reachable_groups(
-        &self,
-        states: &[String],
-        mut on_error: impl FnMut(i32, ClientError),
-    ) -> Result<(BTreeMap<String, ListedGroup>, bool), ClientError> {
-        self.refresh(Some(Vec::new())).await?;
-        let brokers: Vec<i32> =
-            self.with_metadata(|metadata| metadata.brokers().map(|broker| broker.id).collect());
         let call = ListGroups {
             states: states.to_vec(),
         };
-        let (mut groups, mut is_complete) = (BTreeMap::new(), true);
-        for broker in brokers {
-            let found = match self.call(Target::Broker(broker), &call).await {
-                Ok(found) => found,
-                Err(error) => {
-                    on_error(broker, error);
-                    continue;
-                }
-            };
-            is_complete &= found.is_complete;
-            for group in found.groups {
-                groups.insert(group.group.clone(), group);
-            }
+        let is_final = |it: &Responses<GroupList>| it.loss().is_some() || it.rejection().is_some();
+        let responses = Coordinators::GROUPS.ask(self, &call, is_final).await?;
+        if let Some(error) = responses.errors().next() {
+            return Err(error);
         }
-        Ok((groups, is_complete))
+
+        let groups = responses
+            .found
+            .into_iter()
+            .flat_map(|(_, list)| list.groups);
+        Ok(groups.map(|it| (it.group.clone(), it)).collect())
+    }
+}
+
+impl Responses<GroupList> {
+    /// An error if part of `__consumer_offsets` is lost, possibly with whole groups.
+    #[must_use]
+    pub fn loss(&self) -> Option<ClientError> {
+        let is_lost = self.found.iter().any(|(_, list)| !list.is_complete);
+        is_lost.then(|| ClientError::Broker {
+            subject: "the list of groups".to_string(),
+            code: ErrorCode::KafkaStorageError,
+            detail: None,
+        })
+    }
+
+    /// Every reason why there may be more groups.
+    pub fn errors(&self) -> impl Iterator<Item = ClientError> {
+        let of_gaps = self.gaps.iter().map(|gap| gap.error().clone());
+        self.loss().into_iter().chain(of_gaps)
     }
 }

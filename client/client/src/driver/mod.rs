@@ -12,6 +12,7 @@
 mod client;
 mod clock;
 mod consumer;
+mod coordinators;
 mod delivery;
 mod group;
 mod group_calls;
@@ -32,6 +33,7 @@ mod transactional;
 
 pub use client::{ClientSettings, addresses_of};
 pub use clock::Clock;
+pub use coordinators::{Coordinators, Gap, Responses};
 #[cfg(any(feature = "polling", feature = "tokio"))]
 pub(crate) use delivery::outcome_of;
 pub use delivery::{Delivered, DeliveryFuture};

@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join;
 use highwater_base::ErrorCode;
 use highwater_client::ClientError;
 use highwater_client::calls::{
     AnswerError, Call, CommittedOffset, DescribeConsumerGroup, DescribeGroup, DescribeShareGroup,
-    DescribeStreamsGroup, DescribedGroup, ListGroups, OffsetCommit, ResetShareOffsets, Target,
+    DescribeStreamsGroup, DescribedGroup, GroupList, ListGroups, OffsetCommit, ResetShareOffsets,
+    Target,
 };
-use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
+use highwater_client::driver::{Coordinators, Responses, Runtime};
 use highwater_client::group::TopicPartition;
 use highwater_wire::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 use highwater_wire::offset_fetch::{
@@ -18,7 +19,12 @@ use highwater_wire::offset_fetch::{
 };
 use highwater_wire::{ApiKey, Array, EncodeError, describe_share_group_offsets as share};
 
-use super::{Results, at_brokers, pipelined, until_settled};
+use super::{Results, at_brokers, passes_soon, pipelined, until_settled};
+
+pub(crate) const OFFSETS_TOPIC: &str = Coordinators::GROUPS.topic;
+
+/// How long a complete list waits for a coordinator that is moving.
+const ELECTION_MS: u64 = 1_000;
 
 /// The last version of OffsetFetch that names topics.
 const FETCH_BY_NAME: i16 = 9;
@@ -82,39 +88,33 @@ fn check_group(code: i16) -> Result<(), ClientError> {
     }
 }
 
-/// The groups of all brokers. Unlike [`super::all_groups::list`], it silently misses a group whose
-/// coordinator is moving.
+/// The groups of all brokers. Unlike [`list_all`], it silently misses a group whose coordinator is moving.
 pub(crate) async fn list<R: Runtime>(client: &Client<R>) -> Listing {
-    match client.refresh(Some(Vec::new())).await {
-        Ok(()) => list_at(client, known_brokers(client)).await,
-        Err(error) => (BTreeMap::new(), vec![error]),
-    }
+    listing_of(client.call_all(&ListGroups::default()).await)
 }
 
-pub(super) fn known_brokers<R: Runtime>(client: &Client<R>) -> BTreeSet<i32> {
-    client.with_metadata(|it| it.brokers().map(|broker| broker.id).collect())
-}
+/// A list that is known to be complete, for steps that cannot be undone.
+pub(crate) async fn list_all<R: Runtime>(client: &Client<R>) -> Listing {
+    let mut coordinators = Coordinators::GROUPS;
+    coordinators.is_strict = true;
+    coordinators.election_ms = ELECTION_MS;
 
-pub(super) async fn list_at<R: Runtime>(client: &Client<R>, brokers: BTreeSet<i32>) -> Listing {
-    let (mut groups, mut errors) = (BTreeMap::new(), Vec::new());
-    let call = ListGroups::default();
-    let lists = join_all(
-        brokers
-            .iter()
-            .map(|id| client.call(Target::Broker(*id), &call)),
+    let is_final = |it: &Responses<GroupList>| !it.errors().any(|error| passes_soon(&error));
+    listing_of(
+        coordinators
+            .ask(client, &ListGroups::default(), is_final)
+            .await,
     )
-    .await;
-    for (coordinator, list) in brokers.into_iter().zip(lists) {
-        let Ok(list) = list.map_err(|error| errors.push(error)) else {
-            continue;
-        };
-        if !list.is_complete {
-            errors.extend(ClientError::from_code(
-                "the list of groups",
-                ErrorCode::KafkaStorageError.code(),
-                None,
-            ));
-        }
+}
+
+fn listing_of(responses: Result<Responses<GroupList>, ClientError>) -> Listing {
+    let responses = match responses {
+        Ok(responses) => responses,
+        Err(error) => return (BTreeMap::new(), vec![error]),
+    };
+
+    let (mut groups, errors) = (BTreeMap::new(), responses.errors().collect());
+    for (coordinator, list) in responses.found {
         for listed in list.groups {
             let group = Group {
                 name: listed.group.clone(),

@@ -11,7 +11,7 @@ use highwater_meta::mirror::Link;
 use super::Rewind;
 use crate::MirrorError;
 use crate::bulk::groups::{self, Group, Offsets, Standing, TopicFilter};
-use crate::bulk::{all_groups, take};
+use crate::bulk::take;
 use crate::sites::Sites;
 use crate::topics::Selection;
 
@@ -32,7 +32,7 @@ impl<R: Runtime> Sites<R> {
         &self,
         is_wanted: TopicFilter<'_>,
     ) -> Result<Vec<(Group, Standing)>, MirrorError> {
-        let (all, errors) = all_groups::list(&self.local).await;
+        let (all, errors) = groups::list_all(&self.local).await;
         if let Some(error) = errors.into_iter().next() {
             return Err(error.into());
         }
