@@ -14,6 +14,7 @@ mod configs;
 mod consumer_groups;
 mod features;
 mod group_admin;
+mod group_kinds;
 mod group_membership;
 mod group_offsets;
 mod group_standing;
@@ -30,7 +31,6 @@ mod roles;
 mod sasl;
 mod share_fetch;
 mod share_groups;
-mod streams_groups;
 mod tiers;
 mod topics;
 mod transaction_admin;
@@ -55,10 +55,13 @@ pub use configs::{
     AlterConfig, AlterConfigs, AlterGroupConfigs, ConfigEntry, ConfigOperation, ConfigResource,
     ConfigSource, DescribeConfigs, DescribeGroupConfigs, DescribeTopicKey,
 };
-pub use consumer_groups::{ConsumerHeartbeat, ConsumerStatus, DescribeConsumerGroup};
+pub use consumer_groups::ConsumerHeartbeat;
 pub use features::{DescribeFeatures, Feature, UpgradeFeature};
 pub use group_admin::{
     DeleteGroup, DescribeGroup, DescribedGroup, DescribedMember, GroupList, ListGroups, ListedGroup,
+};
+pub use group_kinds::{
+    ConsumerStatus, DescribeConsumerGroup, DescribeShareGroup, DescribeStreamsGroup,
 };
 pub use group_membership::{
     Coordinator, FindCoordinator, Heartbeat, JoinGroup, JoinOutcome, JoinedGroup, JoinedMember,
@@ -86,10 +89,8 @@ pub use roles::{AlterRoles, ListRoles};
 pub use sasl::{SaslAuthenticate, SaslHandshake};
 pub use share_fetch::{Acknowledge, ShareAcknowledge, ShareExchange, ShareFetch, SharedPartition};
 pub use share_groups::{
-    DeleteShareOffsets, DescribeShareGroup, FetchShareOffsets, QueueStanding, ResetShareOffsets,
-    ShareHeartbeat,
+    DeleteShareOffsets, FetchShareOffsets, QueueStanding, ResetShareOffsets, ShareHeartbeat,
 };
-pub use streams_groups::DescribeStreamsGroup;
 pub use tiers::{DescribeTiers, TierState};
 pub use topics::{CreatePartitions, CreateTopic, CreatedTopic, DeleteTopic};
 pub use transaction_admin::{

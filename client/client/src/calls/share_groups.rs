@@ -5,14 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_wire::{
     ApiKey, Array, EncodeError, alter_share_group_offsets as alter,
     delete_share_group_offsets as delete, describe_share_group_offsets as offsets,
-    share_group_describe as describe, share_group_heartbeat as heartbeat,
+    share_group_heartbeat as heartbeat,
 };
 
-use super::{AnswerError, Call};
-use crate::calls::consumer_groups::is_other_kind;
-use crate::calls::group_admin::DescribedMember;
-use crate::calls::group_membership::{check_group, group_subject};
-use crate::calls::{ConsumerStatus, DescribedGroup};
+use super::group_kinds::status_of;
+use super::group_membership::{check_group, group_subject};
+use super::{AnswerError, Call, ConsumerStatus};
 use crate::group::TopicPartition;
 
 /// ShareGroupHeartbeat, always with the subscription.
@@ -43,72 +41,7 @@ impl Call for ShareHeartbeat {
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
         let response = heartbeat::ShareGroupHeartbeatResponse::parse(version, body)?;
-        check_group(&self.group, response.error_code, response.error_message)?;
-        Ok(ConsumerStatus {
-            epoch: response.member_epoch,
-            interval_ms: response.heartbeat_interval_ms,
-            assignment: response.assignment.map(|all| {
-                all.topic_partitions
-                    .iter()
-                    .map(|it| (it.topic_id, it.partitions.iter().collect()))
-                    .collect()
-            }),
-        })
-    }
-}
-
-/// ShareGroupDescribe. The answer is `None` if there is no such share group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DescribeShareGroup {
-    pub group: String,
-}
-
-impl Call for DescribeShareGroup {
-    const API: ApiKey = ApiKey::ShareGroupDescribe;
-    type Answer = Option<DescribedGroup>;
-
-    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        let ids = [self.group.as_str()];
-        let request = describe::ShareGroupDescribeRequest {
-            group_ids: Array::from(&ids),
-            include_authorized_operations: false,
-        };
-        request.encode(version, out)
-    }
-
-    fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {
-        let response = describe::ShareGroupDescribeResponse::parse(version, body)?;
-        let group = response
-            .groups
-            .iter()
-            .next()
-            .ok_or_else(|| AnswerError::Missing(group_subject(&self.group)))?;
-        if is_other_kind(group.error_code) {
-            return Ok(None);
-        }
-        check_group(&self.group, group.error_code, group.error_message)?;
-        let members = group.members.iter().map(|it| DescribedMember {
-            member_id: it.member_id.to_owned(),
-            instance_id: None,
-            client_id: it.client_id.to_owned(),
-            client_host: it.client_host.to_owned(),
-            assigned: it
-                .assignment
-                .topic_partitions
-                .iter()
-                .flat_map(|it| {
-                    it.partitions
-                        .iter()
-                        .map(move |number| TopicPartition::new(it.topic_name, number))
-                })
-                .collect(),
-        });
-        Ok(Some(DescribedGroup {
-            state: group.group_state.to_owned(),
-            protocol_type: "share".to_owned(),
-            protocol: group.assignor_name.to_owned(),
-            members: members.collect(),
-        }))
+        status_of!(&self.group, response)
     }
 }
 
