@@ -11,8 +11,8 @@ its defaults, a new producer each round. Checked:
     the binary of that round verifies the bucket, and in the end the bucket is restored
 
 A second cluster begins on the last release, and goes to the new binary and back round by round.
-In the end `highwater cluster upgrade` makes it final: it has to refuse while a node is old or gone,
-and after it the old binary must not become ready.
+In the end `highwater cluster upgrade` makes it final. If that raises the cluster version, it has to
+refuse while a node is old or gone, and after it the old binary must not become ready.
 
 Printed, and not judged: p99.9 of how long records waited during the rounds, and between them.
 TEST_ROUNDS is the number of rounds.
@@ -133,7 +133,6 @@ def test_rolling_upgrades(args, size):
         load.topic.wait_until_in_sync()
 
         load.around(finalise, args, load.topic, NODES)
-        assert "Healing is off" in load.topic.command("cluster", "status")
 
 
 def finalise(args, topic, node):
@@ -186,6 +185,5 @@ def check_start_is_refused(server, old):
         raise AssertionError("the old binary serves clients")
     finally:
         del server.START_S
-    # The release of version 2 takes a later vote for a damaged one.
-    reasons = ("newer version", "the file vote", "speaks versions", "says format version")
+    reasons = ("newer version", "speaks versions", "says format version")
     assert any(reason in said for reason in reasons), f"the old binary gave no reason:\n{said}"

@@ -1,6 +1,6 @@
 """Data directories that earlier releases wrote open whole. Each archive in stored/ has
 the three nodes of a cluster: two were stopped cleanly, and the first one was killed. Later ones
-also have its bucket.
+also have its bucket. The first controller raises the cluster version, and each node its format.
 
 With STORE_AS=NAME the binary only writes such an archive. Do that once for each new format.
 """
@@ -11,42 +11,27 @@ from pathlib import Path
 
 import pytest
 
+from compatibility.stored_clusters import (
+    KEEP_OFFSETS,
+    PLACES,
+    SMALL,
+    STORED,
+    TOPIC,
+    VALUES,
+    StoredCluster,
+    read,
+    stored_formats,
+    version,
+    write,
+)
 from kit import addresses, commands
-from kit.cluster import NODES, SETTINGS, Cluster, Nodes, Place
+from kit.cluster import NODES, Cluster
 from kit.procedures import command, wait_until_whole
 from tiering.tiered_history import RECORDS, History
 
 pytestmark = pytest.mark.middle
 
-STORED = Path(__file__).with_name("stored")
-TOPIC = "orders"
-VALUES = [str(number) for number in range(300)]
-# The addresses are part of what is stored.
-PLACES = [
-    Place(f"127.0.35.{node}", 21092, f"127.0.35.{node}:21093") for node in range(1, NODES + 1)
-]
-SMALL = ("first_segment_bytes=65536", "journal_bytes=1048576")
-# The archives grow older than the default retention of offsets.
-KEEP_OFFSETS = "offsets_retention_minutes=2147483647"
-
-
-class StoredCluster(Cluster):
-    """Starts on directories that are there."""
-
-    def __init__(self, binary, directory, sets):
-        self.binary, self.cores, self.racks = binary, 1, ()
-        self.sets = [*SETTINGS, *SMALL, *sets]
-        self.cluster_id = (directory / "cluster-id").read_text()
-        Nodes.__init__(self, directory, PLACES)
-
-
-def write(cluster, values):
-    lines = "".join(f"{value}\n" for value in values)
-    commands.output(cluster.binary, "produce", TOPIC, address=cluster.address, stdin=lines)
-
-
-def read(cluster):
-    return command(cluster, "consume", TOPIC, "--from-beginning", "--exit-at-end").split()
+VERSION, FORMAT = 6, 5
 
 
 def store(binary, directory, name):
@@ -79,12 +64,13 @@ def check_archive(binary, directory, path):
 
     sets = [KEEP_OFFSETS, *history.sets] if history else []
     with StoredCluster(binary, directory, sets) as cluster:
+        assert stored_formats(cluster) == [FORMAT] * NODES, path.name
         wait_until_whole(cluster)
+        assert version(cluster) == VERSION, path.name
         assert read(cluster) == VALUES, path.name
         if history:
             history.require_kept(cluster)
 
-        command(cluster, "cluster", "upgrade")
         write(cluster, ["new"])
         cluster.stop()
         cluster.start_again(list(cluster.nodes))
@@ -99,7 +85,7 @@ def check_archive(binary, directory, path):
         history.require_restorable(binary)
 
 
-def test_every_stored_cluster_opens_whole_and_can_be_upgraded(args, directory):
+def test_every_stored_cluster_opens_whole_at_the_present_version(args, directory):
     with addresses.exclusive("stored clusters"):
         if name := os.environ.get("STORE_AS"):
             store(args.binary, Path(directory, "new"), name)

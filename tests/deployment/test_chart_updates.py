@@ -25,17 +25,17 @@ on_each_version = pytest.mark.parametrize("distribution", [
 ])
 
 UPDATER = "highwater-updater"
-FIRST_CHART = needs.Commit("9ba6fd54")
+LAST_CHART = needs.Commit(needs.LAST_RELEASE)
 # Several rounds of the updater, and more than the pause between two restarts.
 WATCH_S = 8
 LONG_AGO = "2020-01-01T00:00:00Z"
 
 
-def install_first_chart(it, directory):
-    """The chart of 0.3.0, with today's image."""
-    archive = directory / "first.tar"
-    paths = ("scripts/distribution/chart", "engine/ops/alerts", "engine/ops/dashboard")
-    packages.run(["git", "archive", "--output", archive, FIRST_CHART.name, *paths], cwd=ROOT)
+def install_last_chart(it, directory):
+    """The chart of the last release, with today's image."""
+    archive = directory / "last.tar"
+    paths = ("deploy/chart", "deploy/monitoring")
+    packages.run(["git", "archive", "--output", archive, LAST_CHART.name, *paths], cwd=ROOT)
     packages.run(["tar", "--extract", "--file", archive], cwd=directory)
     it.api.helm("install", "highwater", directory / paths[0], f"--set={QUICK},image.tag={VERSION}")
     it.settle(3)
@@ -67,9 +67,9 @@ def claim_sizes(it):
 
 
 @on_each_version
-@pytest.mark.needs(FIRST_CHART)
-def test_an_upgrade_from_the_first_chart_stops_no_second_node(it, directory):
-    install_first_chart(it, directory)
+@pytest.mark.needs(LAST_CHART)
+def test_an_upgrade_from_the_last_chart_stops_no_second_node(it, directory):
+    install_last_chart(it, directory)
     it.admin("topic", "create", "t")
     it.admin("produce", "t", "--message=kept")
 
@@ -90,11 +90,11 @@ def test_an_upgrade_from_the_first_chart_stops_no_second_node(it, directory):
     assert it.admin("consume", "t", "--offset=:end") == "kept\n"
     assert "7" in it.admin("topic", "create", "seven")
 
-    # Helm waits for the last pod, and the release can go back to the first chart.
+    # Helm waits for the last pod, and the release can go back to the last chart.
     it.apply("config.num_partitions=8", "--wait")
     assert_safe_restarts(it, PODS[::-1])
     it.api.helm("rollback", "highwater", 1, "--timeout=3m")
-    assert it.stateful_set()["spec"]["updateStrategy"]["type"] == "RollingUpdate"
+    assert it.stateful_set()["spec"]["updateStrategy"] == {"type": "OnDelete"}
 
 
 def test_wrong_or_forgotten_values_stop_no_node(it):

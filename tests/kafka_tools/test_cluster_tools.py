@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS)]
 PARTITIONS, LINES = 6, 3000
 EVERYONE = list(range(1, NODES + 1))
 SLOWLY, QUICKLY = "--execute --throttle 1", "--execute --additional --throttle 100000000"
-FEATURE, OLDEST, NEWEST = "cluster.version", 2, 6
+FEATURE, OLDEST, NEWEST = "cluster.version", 6, 6
 
 
 def check_described(tools, there):
@@ -145,8 +145,8 @@ def check_features(tools):
     )
     said = tools.say("features describe")
     assert re.search(wanted, said), f"kafka-features describes {said!r}"
-    said = tools.say(f"features downgrade --feature {FEATURE}={OLDEST}", code=1)
-    assert f"Could not downgrade {FEATURE} to {OLDEST}" in said, said
+    said = tools.say(f"features downgrade --feature {FEATURE}={OLDEST - 1}", code=1)
+    assert f"Could not downgrade {FEATURE} to {OLDEST - 1}" in said, said
     assert "UPDATE_FEATURES" not in said, f"the request is not served: {said}"
     said = tools.say("features describe")
     assert re.search(wanted, said), f"after a downgrade that was refused: {said!r}"

@@ -149,7 +149,6 @@ class Cluster(Nodes):
         return Highwater(
             self.binary, data_dir, sets=[*self.sets, *rack], cores=cores or self.cores,
             port=place.port, host=place.host, words=("--node-id", node),
-            # Older releases reject the flag --cluster-id, and ignore the variable.
             environment={
                 "HIGHWATER_OPS_LISTEN": f"{place.host}:0", "HIGHWATER_CLUSTER_ID": self.cluster_id,
             },

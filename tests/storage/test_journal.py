@@ -1,8 +1,7 @@
 """Kills a broker whose journal has acknowledged records, damages that, and starts it again.
 
 Every record has to be served as it was sent, or be answered with KAFKA_STORAGE_ERROR; none of its
-offsets is given out again, and `log verify` tells the same beforehand. The ways from the
-first release, which has no journal, and back to it are tried too.
+offsets is given out again, and `log verify` tells the same beforehand.
 """
 
 import os
@@ -13,7 +12,6 @@ import time
 
 import pytest
 
-from compatibility.releases import FIRST
 from kit import commands, kafka, operations
 from kit.checks import running
 from kit.highwater import Highwater, refused_start
@@ -65,7 +63,7 @@ def kill_with_journal(args, data_dir):
     return end
 
 
-def count_refused(broker, end, wait_ms=0):
+def count_refused(broker, end):
     """Asks for every record."""
     refused = 0
     with broker.connect() as connection:
@@ -73,9 +71,7 @@ def count_refused(broker, end, wait_ms=0):
             told = kafka.list_offset(connection, TOPIC, partition, kafka.LATEST)
             assert told == end, f"partition {partition} ends at {told}, not {end}"
             for offset in range(end):
-                error, _, _, data = kafka.fetch(
-                    connection, TOPIC, partition, offset, wait_ms=wait_ms
-                )
+                error, _, _, data = kafka.fetch(connection, TOPIC, partition, offset, wait_ms=0)
                 if error == Error.KAFKA_STORAGE_ERROR:
                     refused += 1
                 else:
@@ -198,28 +194,3 @@ def test_the_journal_moves_only_after_a_clean_stop(args, directory):
         with running(args, data_dir, sets=[*SETS, f"journal_dir={own}"]) as broker:
             assert count_refused(broker, end) == 0
         assert any(own.glob("owner-*")) == has_moved
-
-
-@pytest.mark.full
-@pytest.mark.needs(FIRST)
-def test_a_version_without_journal_opens_what_was_stopped_cleanly(args, data_dir):
-    old = FIRST.binary
-    with Highwater(old, data_dir) as broker:
-        begin(broker)
-        broker.kill()
-    end = kill_with_journal(args, data_dir)
-    refused_start(old, data_dir, "format version 131074")
-
-    with Highwater(args.binary, data_dir) as broker:
-        assert count_refused(broker, end) == 0
-
-    # The first release sometimes returns no records to a fetch that does not wait.
-    with Highwater(old, data_dir) as broker:
-        assert count_refused(broker, end, wait_ms=1000) == 0
-
-    # It has kept the journal but not the superblock's count of runs, so the journal looks foreign.
-    refused_start(args.binary, data_dir, "empty the directory")
-    for file in (data_dir / "journal").iterdir():
-        file.unlink()
-    with Highwater(args.binary, data_dir) as broker:
-        assert count_refused(broker, end) == 0

@@ -25,7 +25,6 @@ from kit.checks import running
 from kit.cluster import Cluster
 from kit.encoding import string
 from kit.highwater import Highwater, refused_start
-from kit.messages import call, errors
 from kit.mirrors import Mirror
 from kit.protocol import Api, Error
 from kit.records import record_batch
@@ -140,6 +139,7 @@ def stopped(args, scratch):
 @explains
 def after_a_clean_stop(stopped):
     found = read_directory(stopped[0], document())
+    assert found.superblock["format_version"] == 5, found.superblock
     assert set(found.codecs) == set(CODECS), f"batches of {found.codecs}"
     assert found.committed("desk", "trades") == COMMITTED, found.offsets
     names = {name: partitions for name, partitions in found.topics.values()}
@@ -187,7 +187,6 @@ def a_compacted_topic(args, scratch):
         command(broker, "topic", "compact", "users")
     found = read_directory(data_dir, document())
     assert {"compacted segment", "manifest", "compaction times"} <= set(found.files), found.files
-    assert found.superblock["format_version"] == 3, found.superblock
     compare_with_dump(args, data_dir, found.fields)
 
 
@@ -199,11 +198,10 @@ def users_acls_and_quotas(args, scratch):
         command(broker, "user", "create", "billing-service", "--generate")
         command(broker, "acl", "create", "--user=billing-service", "--operation=read", "--topic=t")
         command(broker, "quota", "set", "--user=billing-service", "producer_byte_rate=1MB")
-    found = read_directory(data_dir, document())
-    assert found.superblock["format_version"] == 3, found.superblock
+    read_directory(data_dir, document())
     with serving(args, data_dir) as broker:
         command(broker, "role", "add", "accounting", "billing-service")
-    assert read_directory(data_dir, document()).superblock["format_version"] == 4
+    read_directory(data_dir, document())
 
 
 @explains
@@ -212,8 +210,7 @@ def an_owner_of_dead_letters(args, scratch):
     with setup.serving(site) as broker:
         site.admin("topic", "create", "dead")
         site.admin("group", "config", "workers", "errors.deadletterqueue.topic.name=dead")
-    found = read_directory(broker.data_dir, document())
-    assert found.superblock["format_version"] == 5, found.superblock
+    read_directory(broker.data_dir, document())
 
 
 @explains
@@ -230,8 +227,7 @@ def a_restored_node(args, scratch):
         until(lambda: not list(bucket.glob("topics/*.1")), "the purge")
         # The controller records the purge after it.
         time.sleep(1)
-    found = read_directory(data_dir, document())
-    assert found.superblock["format_version"] == 5, found.superblock
+    read_directory(data_dir, document())
 
 
 @explains
@@ -262,7 +258,6 @@ def claims_and_attached_topics(args, scratch):
         history.require_kept(broker)
     found = read_directory(backup, document())
     check_written_again(found)
-    assert found.superblock["format_version"] == 5, found.superblock
 
 
 @explains
@@ -274,8 +269,7 @@ def a_mirror(args, scratch):
         mirror = Mirror(broker, source).create("--config=retention.ms=-1", "--rate=1MB", "--quotas")
         mirror.compare("trades")
         mirror.run("delete", "--yes")
-    found = read_directory(data_dir, document())
-    assert found.superblock["format_version"] == 4, found.superblock
+    read_directory(data_dir, document())
 
 
 @explains
@@ -287,8 +281,7 @@ def a_rollback(args, scratch):
         mirror.run("promote", "--idle=100ms", "--yes")
         command(broker, "produce", "trades", "-mx")
         mirror.run("rollback", "--yes")
-    found = read_directory(data_dir, document())
-    assert found.superblock["format_version"] == 5, found.superblock
+    read_directory(data_dir, document())
 
 
 def change_metadata_often(broker):
@@ -378,21 +371,6 @@ def a_node_of_a_cluster(args, scratch):
     for path in ("cluster.toml", "spare/cluster.toml"):
         (cluster.data_dirs[0] / path).unlink()
     refused_start(args.binary, cluster.data_dirs[0], "cluster.toml", "another node")
-
-
-def test_a_compacted_topic_raises_the_format_before_its_first_pass(args, directory):
-    def is_known_to_all():
-        topics = [{"name": "users"}]
-        return not any(errors(call(cluster[it].connect(), "Metadata", 12, topics=topics))
-                       for it in cluster.nodes)
-
-    with Cluster(args.binary, directory, sets=SETS) as cluster:
-        procedures.command(cluster, "topic", "create", "users", "--config=cleanup.policy=compact")
-        until(is_known_to_all, "every node knows the topic")
-        cluster.stop()
-
-    for data_dir in cluster.data_dirs:
-        assert read_directory(data_dir, document()).superblock["format_version"] == 3, data_dir
 
 
 @pytest.mark.usefixtures("args")

@@ -188,7 +188,7 @@ class Ring(Need):
         return None
 
 
-LAST_RELEASE = "9ba6fd54"
+LAST_RELEASE = "ed2ec465"
 
 # With all tests, so that nothing is built twice: each set of packages has other features.
 QUICK_BUILD = Build("test --profile quick --workspace --no-run")

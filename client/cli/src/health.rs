@@ -183,7 +183,7 @@ pub(crate) async fn of_nodes(
                 );
             }
             Ok(Err(ClientError::NoCommonVersion { .. })) => {
-                let why = "it runs an earlier release, or another broker";
+                let why = "it runs another broker, or an unsupported release";
                 verdict.add_node(broker, [unknown(why, "Its /health may have more.")]);
             }
             Ok(Err(error)) => verdict.add_silent(broker, &error.to_string()),

@@ -49,9 +49,6 @@ impl Command {
 
 fn explain(error: &ClientError) -> String {
     match error {
-        ClientError::NoCommonVersion { .. } => {
-            format!("{error}; update all nodes, and run `highwater cluster upgrade`")
-        }
         // The usual advice for these two codes is about disks, and about `topic create`.
         ClientError::Broker {
             code: ErrorCode::KafkaStorageError,

@@ -71,12 +71,6 @@ impl Api {
         self.call(Method::GET, &self.stateful_set_path(name), None)
     }
 
-    /// Removes the parameters of the rolling update, and leaves the strategy as it is.
-    pub fn clear_rolling_update(&self, stateful_set: &str) -> Result<(), ApiError> {
-        let body = json!({"spec": {"updateStrategy": {"rollingUpdate": null}}});
-        self.change(Method::PATCH, &self.stateful_set_path(stateful_set), &body)
-    }
-
     pub fn pod(&self, name: &str) -> Result<Option<Pod>, ApiError> {
         optional(self.call(Method::GET, &self.path("pods", name), None))
     }

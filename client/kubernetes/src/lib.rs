@@ -45,22 +45,14 @@ pub struct UpdaterArgs {
     /// Change nothing. Exit with 0 if all pods are current and ready, and all claims request their size.
     #[arg(long)]
     check: bool,
-    /// Only prepare the StatefulSet of an earlier chart for the strategy OnDelete, and exit.
-    #[arg(long, conflicts_with = "check")]
-    adopt: bool,
 }
 
-/// Runs the updater until SIGTERM or Ctrl-C, or does the one step that a flag names.
+/// Runs the updater until SIGTERM or Ctrl-C, or only checks.
 ///
 /// # Errors
-/// The process is not in a pod, that step has failed, or the check has found work.
+/// The process is not in a pod, or the check has found work.
 pub fn run(args: &UpdaterArgs) -> Result<(), String> {
     let api = Api::in_pod().map_err(|error| error.to_string())?;
-    if args.adopt {
-        let cleared = api.clear_rolling_update(&args.stateful_set);
-        return cleared.map_err(|error| error.to_string());
-    }
-
     let updater = Updater::new(api, &args.stateful_set);
     if args.check {
         let work = updater.round(Mode::Check);

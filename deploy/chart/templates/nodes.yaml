@@ -25,8 +25,6 @@ spec:
   # The updater restarts the pods, because a rolling update would stop one while another is down.
   updateStrategy:
     type: OnDelete
-    # For tools that cannot see the installed release, and so run no job of adopt.yaml.
-    rollingUpdate: null
   minReadySeconds: {{ .Values.minReadySeconds }}
   selector:
     matchLabels: {{ $selector }}

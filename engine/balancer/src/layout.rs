@@ -44,7 +44,7 @@ pub struct Node {
     pub rack: Option<String>,
     pub cores: u16,
     pub state: NodeState,
-    /// `None` until the node has reported it, which earlier releases do not.
+    /// `None` until the node has reported it.
     #[serde(default)]
     pub disk: Option<Disk>,
 }

@@ -44,7 +44,7 @@ pub struct Report {
     pub moves_started: u64,
     /// Partitions that still lack the replica of a replaced node.
     pub refills_left: usize,
-    /// `None` from the controller of an earlier release.
+    /// `None` only in the default value.
     pub healing: Option<Healing>,
     /// The first partitions that hold up a replacement, because too few of their voters survive it.
     pub blockers: Vec<(String, i32)>,

@@ -3,7 +3,6 @@
 pub mod access;
 pub mod audit;
 pub mod calls;
-pub mod format;
 pub mod freshness;
 pub mod gather;
 pub mod hints;
@@ -103,8 +102,6 @@ pub struct Core {
     pub reads: Slab<PendingRead>,
     pub connections: Connections,
     pub unpacking: Unpacking,
-    /// See [`crate::core::format`].
-    pub raised_format: u32,
     pub audit: AuditState,
     pub meters: Meters,
     pub counters: CoreCounters,
@@ -273,11 +270,6 @@ impl Core {
     /// the queued notice reaches [`LogFacts::leadership`].
     pub fn may_append(&self, log: LogId) -> bool {
         self.replicator.as_ref().is_none_or(|it| it.leads(log))
-    }
-
-    /// Whether all nodes know transactions and the consumer protocol.
-    pub fn has_transactions(&self) -> bool {
-        self.cluster_version() >= highwater_membership::version::TRANSACTIONS
     }
 
     /// This node.

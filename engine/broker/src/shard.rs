@@ -142,7 +142,6 @@ impl Shard {
                 connections: Connections::new(config, accounts),
                 tiers: tiering::of_core(config, parts.group_id_seed),
                 bucket_lookups: Vec::new(),
-                raised_format: 0,
                 audit: AuditState::default(),
                 node: parts.node,
                 image: parts.image,

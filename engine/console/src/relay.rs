@@ -36,8 +36,7 @@ const SILENCE: Duration = Duration::from_secs(10);
 const FROM_CALLER: u8 = 1;
 const FIRST: u8 = 2;
 const LAST: u8 = 4;
-/// The message is a sample of the sender's history, and has no reply. Earlier releases find no exchange for
-/// it, and drop it.
+/// The message is a sample of the sender's history, and has no reply.
 const SAMPLE: u8 = 8;
 
 /// The other node, whether it is the caller, and the caller's number for the exchange.
@@ -51,7 +50,6 @@ type Part = (u8, Vec<u8>);
 #[derive(Serialize, Deserialize)]
 struct Request {
     principal: String,
-    #[serde(default)]
     groups: Groups,
     address: IpAddr,
     task: String,
@@ -106,10 +104,7 @@ impl Exchange {
             .await?
         {
             Found::Relay(true) => Ok(()),
-            _ => {
-                Err(self
-                    .failure("is unreachable, or the cluster needs `highwater cluster upgrade`"))
-            }
+            _ => Err(self.failure("is unreachable")),
         }
     }
 

@@ -345,7 +345,7 @@ impl Cluster {
     /// The [`version`] that is finalized.
     #[must_use]
     pub fn version(&self) -> u16 {
-        self.finalized.unwrap_or(version::OLDEST)
+        self.finalized.unwrap_or(version::UNNAMED)
     }
 
     /// There is a new partition. Nothing was ever written to it, so any of its replicas may lead first.
@@ -484,9 +484,9 @@ impl Cluster {
         Some(core_of_slot(core_slot, cores.max(1).into()))
     }
 
-    /// The chooser of range slots; `None` while new partitions get modulo slots.
+    /// The chooser of the slots of new partitions.
     #[must_use]
-    pub fn core_loads(&self) -> Option<CoreLoads> {
+    pub fn core_loads(&self) -> CoreLoads {
         let cores = self
             .nodes
             .iter()
@@ -495,17 +495,14 @@ impl Cluster {
             .partitions
             .iter()
             .map(|(_, (slot, it))| (slot, &it.target.nodes[..]));
-        (self.version() >= version::CORE_RANGES)
-            .then(|| CoreLoads::new(cores, self.partitions.count(), partitions))
+        CoreLoads::new(cores, self.partitions.count(), partitions)
     }
 
     /// The kinds of core slots that the links between nodes have to serve.
     #[inline]
     #[must_use]
     pub fn slot_kinds(&self) -> SlotKinds {
-        if self.version() < version::CORE_RANGES {
-            SlotKinds::Modulo
-        } else if self.modulo_slots > 0 {
+        if self.modulo_slots > 0 {
             SlotKinds::Both
         } else {
             SlotKinds::Range

@@ -141,7 +141,7 @@ impl Controller {
         let is_leaderless = is_down || election.is_needed();
         let since_ns = election.leaderless_since_ns.unwrap_or(now_ns);
         election.leaderless_since_ns = is_leaderless.then_some(since_ns);
-        election.is_last_resort = unclean::is_allowed(now_ns, cluster, assignment, election);
+        election.is_last_resort = unclean::is_allowed(now_ns, assignment, election);
         let is_up = |node: &NodeId| self.leases.is_valid(*node, now_ns);
         let voters = assignment.quorum.voters().iter().copied();
         if able.len() < assignment.quorum.election_size() {

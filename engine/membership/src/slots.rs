@@ -5,8 +5,8 @@
 //! | modulo: bit 31 is clear | the slot modulo the number of cores | the least common multiple |
 //! | range: bit 31 is set | the cores divide the other 31 bits into equal ranges | fewer than `a + b` |
 //!
-//! A cluster assigns range slots from [`crate::version::CORE_RANGES`] on. A partition keeps its slot, so
-//! raising the version moves no open log to another core.
+//! New partitions of a cluster get range slots. Modulo slots come from older data and from standalone
+//! nodes. A partition keeps its slot, so no open log moves to another core.
 
 use highwater_base::CoreId;
 
@@ -36,9 +36,8 @@ pub fn core_of_slot(slot: u32, cores: usize) -> CoreId {
 /// The kinds of slots that the partitions of a cluster have or may get.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SlotKinds {
+    /// Some partitions have modulo slots.
     #[default]
-    Modulo,
-    /// The cluster has partitions from before its upgrade, or from a standalone node.
     Both,
     Range,
 }
@@ -58,7 +57,6 @@ impl SlotKinds {
             let by_modulo = core % divisor == other % divisor;
             let by_range = core * theirs < (other + 1) * mine && other * mine < (core + 1) * theirs;
             match self {
-                SlotKinds::Modulo => by_modulo,
                 SlotKinds::Both => by_modulo || by_range,
                 SlotKinds::Range => by_range,
             }
@@ -72,7 +70,6 @@ impl SlotKinds {
         let by_modulo = other_cores / divisor;
         let by_range = other_cores.saturating_sub(divisor).div_ceil(cores) + 1;
         usize::from(match self {
-            SlotKinds::Modulo => by_modulo,
             SlotKinds::Both if cores != other_cores => {
                 other_cores.min(by_modulo.saturating_add(by_range))
             }
@@ -135,7 +132,6 @@ mod tests {
             let by_range = BTreeSet::from_iter(edges.map(range_slot).map(owners));
             let by_modulo = BTreeSet::from_iter((0..u32::from(one * other)).map(owners));
             assert_eq!(lanes(SlotKinds::Range, one, other), by_range);
-            assert_eq!(lanes(SlotKinds::Modulo, one, other), by_modulo);
             assert_eq!(lanes(SlotKinds::Both, one, other), &by_range | &by_modulo);
         }
     }

@@ -1,7 +1,6 @@
 //! The part of the metadata that the controller keeps in the bucket. Its encoding is a stored format.
 
 use highwater_base::limits::PARTITIONS_PER_TOPIC_MAX;
-use highwater_membership::version::ARCHIVE;
 use serde::{Deserialize, Serialize};
 
 use crate::config::broker::Layer;
@@ -68,9 +67,9 @@ pub fn batches_of(records: &[MetadataRecord]) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// The records that a catalog has from cluster version 6 on.
+/// The records that catalogs lacked before cluster version 6. A restore recognizes them by the first one.
 fn archive_records(image: &Image) -> Vec<MetadataRecord> {
-    let mut records = vec![MetadataRecord::VersionFinalized { version: ARCHIVE }];
+    let mut records = vec![MetadataRecord::VersionFinalized { version: 6 }];
 
     let mut mirrors = image.mirrors.clone();
     for checkpoint in mirrors.checkpoints.values_mut() {
@@ -174,8 +173,6 @@ impl Catalog {
     /// Copies what it needs of the image. The result does the costly rest, on any thread.
     pub fn of(image: &Image) -> impl FnOnce() -> Catalog + Send + use<> {
         let topics = PackedTopics::of(image);
-        let is_standalone = image.cluster.nodes().next().is_none();
-        let is_archive = is_standalone || image.cluster.version() >= ARCHIVE;
 
         let defaults = KEPT_DEFAULTS.into_iter().filter_map(topic::find);
         let catalog = Catalog {
@@ -195,9 +192,8 @@ impl Catalog {
             .values()
             .map(|it| TierRecord::Retired(*it).into());
         let mut records = Vec::from_iter(image.group_settings.records().chain(retired));
-        if is_archive {
-            records.extend(archive_records(image));
-        }
+
+        records.extend(archive_records(image));
 
         let security = image.security.clone();
         move || {

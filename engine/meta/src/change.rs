@@ -149,7 +149,7 @@ pub enum Pinning {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load(pub u64, pub u64);
 
-/// What a core has measured. Earlier releases send and read only `loads`.
+/// What a core has measured.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadReport {
     pub loads: Vec<(Cursor, Load)>,
@@ -381,8 +381,7 @@ pub struct MetadataQuorum {
     /// When the leader said so, in milliseconds since 1970.
     pub at_ms: i64,
     pub members: Vec<QuorumMember>,
-    /// Newest first. A controller of cluster version 3 does not send the field.
-    #[serde(default)]
+    /// Newest first.
     pub elections_in_doubt: Vec<ReportedElection>,
 }
 

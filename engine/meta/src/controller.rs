@@ -307,7 +307,7 @@ impl Controller {
                     assignments: assigned(topic),
                     overrides: &overrides,
                 };
-                let replication_factor = self.place(image, &wanted, loads.as_mut(), records)?;
+                let replication_factor = self.place(image, &wanted, &mut loads, records)?;
                 records.push(MetadataRecord::Topic {
                     topic_id: topic_id.0,
                     name: topic.name.clone(),
@@ -417,7 +417,7 @@ impl Controller {
                     assignments: assignments.iter().flatten().map(Vec::as_slice).collect(),
                     overrides: &topic.overrides,
                 };
-                self.place(image, &wanted, loads.as_mut(), records)?;
+                self.place(image, &wanted, &mut loads, records)?;
                 records.push(MetadataRecord::Partitions {
                     topic_id: topic.id.0,
                     total: *total as u32,

@@ -1,6 +1,5 @@
 //! The topics in which coordinators keep their state, one row each.
 
-use highwater_membership::version;
 use highwater_security::acl::ResourceType;
 
 use crate::config::NodeConfig;
@@ -16,8 +15,6 @@ pub struct InternalTopic {
     pub command: &'static str,
     pub content: &'static str,
     pub partitions: fn(&NodeConfig) -> u32,
-    /// The first cluster version that has it, unless all do. Creating it then raises the storage format.
-    pub since: Option<u16>,
     /// What nodes call the change that creates it.
     pub creation: &'static str,
 }
@@ -39,7 +36,6 @@ pub const OFFSETS: &InternalTopic = &InternalTopic {
     command: "group",
     content: "offsets",
     partitions: |node| node.offsets_topic_partitions,
-    since: None,
     creation: "CreateOffsetsTopic",
 };
 
@@ -50,7 +46,6 @@ pub const TRANSACTIONS: &InternalTopic = &InternalTopic {
     command: "transaction",
     content: "transactions",
     partitions: |node| node.transaction_state_log_num_partitions,
-    since: Some(version::TRANSACTIONS),
     creation: "CreateTransactionTopic",
 };
 

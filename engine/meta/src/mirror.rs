@@ -205,7 +205,7 @@ pub struct Progress {
     pub end: Option<i64>,
     /// The last stable offset of the source.
     pub source_end: Option<i64>,
-    /// Its high-water mark. Release 0.3.0 reports none of the fields from here to `history`.
+    /// Its high-water mark.
     pub source_high: Option<i64>,
     /// The copy has all that the source had acknowledged at this time; 0 until it has caught up once.
     pub complete_ms: i64,
@@ -253,22 +253,15 @@ pub enum Step {
     Report(Vec<(Key, Progress)>),
     /// What a node has to say about the mirror as a whole.
     Notes(i32, Vec<String>),
-    /// The same as entries of the account. It needs cluster version 6.
+    /// The same as entries of the account.
     Account(Report),
-    /// Lists the marks of a rollback, for at most [`PAGE_MAX`] partitions. It needs version 6.
+    /// Lists the marks of a rollback, for at most [`PAGE_MAX`] partitions.
     Marks(Vec<Key>),
-    /// Replaces the previous version of a mark. It needs version 6.
+    /// Replaces the previous version of a mark.
     Mark(Key, Mark),
 }
 
 impl Step {
-    /// Whether a controller of release 0.3.0 would fail to decode it, or ignore a part of it.
-    #[must_use]
-    pub fn needs_accounts(&self) -> bool {
-        matches!(self, Step::Account(_) | Step::Marks(_) | Step::Mark(..))
-            || matches!(self, Step::Define { definition, .. } if !definition.accepted_losses.is_empty())
-    }
-
     /// Whether it is too frequent for the audit log.
     #[must_use]
     pub fn is_routine(&self) -> bool {

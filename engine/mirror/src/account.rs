@@ -57,17 +57,9 @@ fn of_nodes(all: &Description, mirror: &str) -> Vec<Entry> {
     let reports = current_reports(all, mirror);
     let mut entries = Vec::from_iter(reports.iter().flat_map(|it| it.entries.iter().cloned()));
 
-    // Before cluster version 6 the nodes report only sentences, whose weight is unknown.
-    let has_report = |node: i32| all.reports.iter().any(|it| it.node == node);
-    let notes = all.notes.iter().filter(|(node, _)| !has_report(*node));
-    let notes = notes.flat_map(|(_, notes)| notes);
-    entries.extend(notes.map(|text| Entry::new(Subject::Topics, Weight::Note, text)));
-
     let uncompared = |subject, what: &str| {
-        let text = format!(
-            "no node has reported on the {what} yet; nodes report while the mirror runs, from cluster \
-             version 6 on"
-        );
+        let text =
+            format!("no node has reported on the {what} yet; nodes report while the mirror runs");
         Entry::new(subject, Weight::Pending, text).unknown()
     };
     if reports.iter().all(|it| it.topics_ms.is_none()) {

@@ -37,7 +37,7 @@ impl Call for Request<'_> {
                 .unwrap_or_default(),
         )
         .or(Err(ClientError::Usage(
-            "this broker has no mirrors; they need Highwater 0.3.0 or later".into(),
+            "this broker has no mirrors; they need a Highwater cluster".into(),
         )))?;
         let changed = result.map_err(|it| ClientError::Broker {
             subject: format!("mirror {}", self.0),

@@ -100,7 +100,7 @@ pub async fn run<H: Host>(host: H) {
         }
 
         if host.thread() == 0 {
-            // This node's own reports are newer, and a cluster before version 6 has no others.
+            // This node's own reports are newer.
             known.reports.retain(|it| it.node != host.node_id());
             known
                 .reports

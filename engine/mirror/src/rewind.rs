@@ -11,19 +11,18 @@ mod rebuild;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_client::ClientError;
 use highwater_client::driver::Runtime;
 use highwater_meta::mirror::account::{Entry, Subject, Weight};
-use highwater_meta::mirror::settings::{LOCAL_KEYS, RETENTION_KEYS};
+use highwater_meta::mirror::settings::RETENTION_KEYS;
 use highwater_meta::mirror::{Checkpoint, Link, MirroredTopic, Phase, Step};
 
 use crate::MirrorError;
 use crate::bulk::partitions::Bound;
 use crate::description::describe;
 use crate::sites::{Sites, change_in_pages, epoch_end, for_partitions, offset, topics_of};
-use crate::topics::{Selection, set, settings_of};
+use crate::topics::{Selection, settings_of};
 
 /// A topic of this cluster that the source has mirrored and released.
 #[derive(Clone, Debug)]
@@ -148,31 +147,6 @@ impl<R: Runtime> Sites<R> {
         Ok(if mutant("X11") { end } else { agreed.min(end) }..end)
     }
 
-    /// Fails unless the cluster can record that a topic keeps its retention.
-    async fn check_version(&self, topic: &str) -> Result<(), MirrorError> {
-        // A user who may not configure the topic gets the controller's verdict when the rewind begins.
-        let checked = set(
-            &self.local,
-            topic,
-            (LOCAL_KEYS, &RETENTION_KEYS.join(",")),
-            true,
-        )
-        .await;
-        let is_rejected =
-            checked.is_err_and(|error| error.code() == Some(ErrorCode::InvalidConfig));
-        if is_rejected
-            || !settings_of(&self.local, topic)
-                .await?
-                .contains_key(LOCAL_KEYS)
-        {
-            return Err(MirrorError::Other(format!(
-                "the way back needs cluster version 6 to keep the history of {topic}; update all nodes and \
-                 run `highwater cluster upgrade`"
-            )));
-        }
-        Ok(())
-    }
-
     async fn plan_rewind(
         &self,
         theirs: MirroredTopic,
@@ -254,8 +228,7 @@ impl<R: Runtime> Sites<R> {
             all.push(self.plan_rewind(theirs, diverged).await?);
         }
 
-        if let Some(first) = all.first() {
-            self.check_version(first.topic()).await?;
+        if !all.is_empty() {
             self.plan_groups(&mut all).await?;
         }
         Ok(all)

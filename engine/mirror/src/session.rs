@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use highwater_base::{ErrorCode, Now, TopicId};
+use highwater_base::{Now, TopicId};
 use highwater_client::ClientError;
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
@@ -148,11 +148,7 @@ impl<H: Host> Session<H> {
         let mut notes = Account::from_iter(report.entries.iter().cloned()).sentences();
         notes.truncate(NOTES_MAX);
         change(&self.local, name, Step::Notes(report.node, notes)).await?;
-        match change(&self.local, name, Step::Account(report)).await {
-            // A cluster before version 6 takes only the notes.
-            Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => Ok(()),
-            result => result,
-        }
+        change(&self.local, name, Step::Account(report)).await
     }
 
     /// Completes the identity of a partition that can be copied.

@@ -528,7 +528,7 @@ metrics! {
         "Deliveries to a share group after the first of each record."
     Counter "highwater_queue_archived_records_total" offset(|it| Some(it.queue?.archived as f64))
         "Records that a share group has rejected or exhausted."
-    Counter "highwater_queue_removed_records_total" offset(|it| Some(it.queue?.removed? as f64))
+    Counter "highwater_queue_removed_records_total" offset(|it| Some(it.queue?.removed as f64))
         "Records that retention or a deletion removed before a share group had finished them."
     /// Groups and offsets beyond those limits.
     Gauge "highwater_group_series_left_out" node(|it| it.series_left_out())

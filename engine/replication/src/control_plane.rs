@@ -10,6 +10,7 @@ pub(crate) mod doubts;
 mod election;
 mod joining;
 mod role;
+pub(crate) mod upgrade;
 mod voters;
 
 use highwater_base::time::earliest;
@@ -411,6 +412,12 @@ impl ControlPlane {
             if self.leader.is_none_or(|known| known.0 <= *term) {
                 self.turn_to((*term, *node), out);
             }
+        } else if let (
+            ControllerRole::AwaitsUpgrade { .. } | ControllerRole::Upgrading,
+            Some(Change::Finalized),
+        ) = (&self.office, change)
+        {
+            self.activate(now, cluster, out);
         } else if let ControllerRole::Active(controller) = &mut self.office {
             controller.applied(now.monotonic_ns, cluster, record, change);
         }
@@ -520,7 +527,10 @@ impl ControlPlane {
         let controller = match &self.office {
             ControllerRole::Active(_) if self.outlived_ns == Some(self.lease_until_ns()) => None,
             ControllerRole::Active(controller) => controller.deadline_ns(),
-            ControllerRole::None | ControllerRole::Elected(_) => None,
+            ControllerRole::None
+            | ControllerRole::Elected(_)
+            | ControllerRole::AwaitsUpgrade { .. }
+            | ControllerRole::Upgrading => None,
         };
         let deadlines = [
             controller,

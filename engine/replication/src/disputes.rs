@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use highwater_base::mutants::mutant;
 use highwater_base::{Digest, NodeId, Now, Offset};
 use highwater_consensus::Partition;
-use highwater_membership::version;
 use highwater_store::LogId;
 
 use crate::effect::{Effect, Step};
@@ -99,8 +98,7 @@ impl Replicator {
             return;
         };
         for node in self.local.nodes_with(step, partition) {
-            let link = self.link_for(step, node, partition);
-            if let Some(link) = link.filter(|link| link.version >= version::DIGESTS) {
+            if let Some(link) = self.link_for(step, node, partition) {
                 link.frame().digest(partition, digest);
             }
         }

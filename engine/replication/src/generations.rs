@@ -21,7 +21,6 @@ use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, GenerationId, NodeId, Now, Offset};
 use highwater_consensus::Partition;
 use highwater_membership::Cluster;
-use highwater_membership::version::COMPACTION;
 use highwater_peer::{GenerationEntry, GenerationStatus};
 use highwater_store::{LogId, Store, StoreEvent};
 
@@ -326,9 +325,7 @@ impl Replicator {
         producers: Option<&[u8]>,
     ) {
         if let Some(status) = self.local.status(step.now, step.store, log)
-            && let Some(link) = self
-                .link_for(step, to, partition)
-                .filter(|it| it.version >= COMPACTION)
+            && let Some(link) = self.link_for(step, to, partition)
         {
             link.frame().generation(partition, status, producers);
         }

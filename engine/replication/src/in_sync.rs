@@ -10,7 +10,6 @@ use highwater_base::{CoreId, NodeId, Now};
 use highwater_consensus::Partition;
 use highwater_links::Link;
 use highwater_membership::SyncState;
-use highwater_membership::version::CONTROL_LANE;
 
 use crate::effect::{Effect, Mail, Step};
 use crate::replicator::Replicator;
@@ -133,10 +132,8 @@ impl InSync {
     /// Tells another node what was published last.
     pub fn send(&self, link: &mut Link) {
         match &self.published {
-            Some(state) if link.version >= CONTROL_LANE => link.frame().sync_state(state),
-            state => link
-                .frame()
-                .in_sync(state.as_ref().is_some_and(|it| it.behind.is_empty())),
+            Some(state) => link.frame().sync_state(state),
+            None => link.frame().in_sync(false),
         }
     }
 }

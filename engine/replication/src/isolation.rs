@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use highwater_base::{NodeId, Now};
 use highwater_membership::Cluster;
-use highwater_membership::version::CONTROL_LANE;
 
 use crate::effect::{Effect, Mail, Step};
 use crate::replicator::Replicator;
@@ -128,11 +127,7 @@ impl Replicator {
         if let Some(contact) = self.isolation.look(step.now, connectivity) {
             step.broadcast(self.local.me.cores, &Mail::Contact(contact));
             self.set_contact(step, contact);
-            for (_, link) in self
-                .links
-                .one_each()
-                .filter(|it| it.1.version >= CONTROL_LANE)
-            {
+            for (_, link) in self.links.one_each() {
                 link.frame().detached(contact != Contact::Attached);
             }
         }

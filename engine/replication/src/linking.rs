@@ -2,7 +2,6 @@
 
 use highwater_base::NodeId;
 use highwater_links::{Event, Peer, Process};
-use highwater_membership::version::CONTROL_LANE;
 
 use crate::effect::{Effect, Mail, Step};
 use crate::in_sync::broadcast_in_sync;
@@ -71,7 +70,7 @@ impl Replicator {
         control.peer_up(step.now, step.store, (node, process.starts), &mut local.out);
         if let Some(link) = self.links.control(node) {
             self.in_sync.send(link);
-            if self.isolation.contact != Contact::Attached && link.version >= CONTROL_LANE {
+            if self.isolation.contact != Contact::Attached {
                 link.frame().detached(true);
             }
         }
@@ -84,10 +83,6 @@ impl Replicator {
         match process {
             Some(process) => local.peers.insert(peer, process),
             None => local.peers.remove(&peer),
-        };
-        match self.links.to(peer) {
-            Some(link) => local.versions.insert(peer, link.version),
-            None => local.versions.remove(&peer),
         };
         local.early_leads.forget(peer);
         local.sweep.link_changed(peer);

@@ -46,8 +46,6 @@ pub(crate) struct Local {
     opened: Vec<Option<Opened>>,
     /// Cores of other nodes that are linked to this one.
     pub peers: BTreeMap<Peer, Process>,
-    /// The protocol version of the link to each of them.
-    pub versions: BTreeMap<Peer, u16>,
     pub sweep: Sweep,
     pub early_leads: EarlyLeads,
     /// Replicas that a reassignment adds.
@@ -97,7 +95,6 @@ impl Local {
             logs: PartitionMap::default(),
             opened: Vec::new(),
             peers: BTreeMap::new(),
-            versions: BTreeMap::new(),
             log_limit: LogLimit::default(),
             may_join: false,
             repairs: Repairs::default(),

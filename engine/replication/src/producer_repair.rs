@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use highwater_membership::version::PRODUCER_STATE;
 use highwater_store::{LogId, Store};
 
 use crate::effect::{Effect, Step};
@@ -72,10 +71,9 @@ impl Replicator {
         for node in nodes {
             if let Some(link) = self.link_for(step, node, partition) {
                 reaches_any = true;
-                if link.version >= PRODUCER_STATE {
-                    link.frame()
-                        .request_producers(partition, step.store.live_start(log));
-                }
+
+                link.frame()
+                    .request_producers(partition, step.store.live_start(log));
             }
         }
         *rounds += u32::from(reaches_any);

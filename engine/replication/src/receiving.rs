@@ -11,7 +11,6 @@ use highwater_base::mutants::mutant;
 use highwater_base::{NodeId, Now, Offset};
 use highwater_consensus::{Incarnation, Message, Partition};
 use highwater_links::{Peer, Process, RECEIPT, Received};
-use highwater_membership::version;
 use highwater_peer::{Entry, GenerationEntry};
 use highwater_port::{CloseReason, ConnectionId, Diversion, FrameVerdict};
 use highwater_store::{LogId, Store};
@@ -156,10 +155,8 @@ impl Replicator {
                 .for_each(|link| link.frame().answer(question));
         }
         if let Some((node, receipt)) = requests.receipt {
-            // An earlier release narrows no window, so its receipts queue behind its own bulk.
             if let Some(link) = self.links.on(connection)
                 && let Some(delivery) = link.confirm(step.now, receipt)
-                && link.version >= version::NARROW_WINDOWS
             {
                 self.local
                     .replicas
@@ -289,9 +286,8 @@ impl Local {
 
         if let Some((from, log)) = replica {
             let out = &mut self.out;
-            let exports = || self.versions.get(&sender.peer) >= Some(&version::PRODUCER_STATE);
             match message {
-                Message::Lead(lead) if exports() => {
+                Message::Lead(lead) => {
                     self.replicas
                         .receive_lead(step.store, log, (from, lead), out);
                 }

@@ -11,6 +11,7 @@ use highwater_membership::{Change, Cluster, MemberState, Record, Recovery};
 use highwater_port::{ConnectError, ConnectionId};
 use highwater_store::LogId;
 
+use crate::control_plane::upgrade::Peers;
 use crate::effect::{Effect, Mail, Step};
 use crate::gossip::GossipState;
 use crate::health::Health;
@@ -343,7 +344,7 @@ impl Replicator {
             let out = &mut self.local.out;
             control.applied(step.now, step.cluster, record, change, out);
         }
-        if let Some(Change::Registered(_) | Change::Removed(_) | Change::Finalized) = change {
+        if let Some(Change::Registered(_) | Change::Removed(_)) = change {
             self.plan_links(step);
         }
         match change {
@@ -404,6 +405,15 @@ impl Replicator {
         self.links.tick(now, step.out);
         if let Some(control) = &mut self.local.control {
             control.tick(now, step.store, step.cluster, self.health.is_healthy(), out);
+            if control.awaits_upgrade() {
+                let mut nodes = step.cluster.nodes().map(|it| it.incarnation.node);
+                let peers = Peers {
+                    are_all_linked: nodes
+                        .all(|node| node == self.local.me.node || self.links.reaches(node)),
+                    older_peer_ns: self.links.older_peer_ns(),
+                };
+                control.upgrade(now, peers, out);
+            }
         }
         self.check_contact(step);
         self.repair(step);

@@ -3,7 +3,6 @@
 use highwater_base::NodeId;
 use highwater_consensus::{Notice, Partition};
 use highwater_links::Link;
-use highwater_membership::version::{CORRUPTION_REPORTS, PRODUCER_STATE};
 use highwater_port::SendPiece;
 use highwater_store::ReadPiece;
 
@@ -59,13 +58,13 @@ impl Replicator {
             match (sent, link) {
                 (Sent::Message(message), Some(link)) => link.message(partition, &message),
                 (Sent::Control(message), Some(link)) => send_control(link, &message),
-                (Sent::Corrupt(offset), Some(link)) if link.version >= CORRUPTION_REPORTS => {
+                (Sent::Corrupt(offset), Some(link)) => {
                     link.frame().corrupt(partition, offset);
                 }
-                (Sent::ProducersRequest(offset), Some(link)) if link.version >= PRODUCER_STATE => {
+                (Sent::ProducersRequest(offset), Some(link)) => {
                     link.frame().request_producers(partition, offset);
                 }
-                (Sent::Producers(offset, state), Some(link)) if link.version >= PRODUCER_STATE => {
+                (Sent::Producers(offset, state), Some(link)) => {
                     link.frame().producers(partition, offset, &state);
                 }
                 (
@@ -85,9 +84,8 @@ impl Replicator {
                     match link {
                         Some(link) => {
                             link.expect_batches(step.now, bytes, step.out);
-                            if link.version >= CORRUPTION_REPORTS {
-                                link.frame().first_offset(first);
-                            }
+
+                            link.frame().first_offset(first);
                             link.batches(
                                 step.now,
                                 partition,
@@ -108,9 +106,8 @@ impl Replicator {
 }
 
 fn send_control(link: &mut Link, message: &ControlMessage) {
-    let version = link.version;
     match message {
-        ControlMessage::Ballot(ballot) => link.frame().ballot_in_version(*ballot, version),
+        ControlMessage::Ballot(ballot) => link.frame().ballot(*ballot),
         ControlMessage::Voters(voters) => link.frame().voters(voters),
         ControlMessage::Report(report) => link.frame().report(report),
         ControlMessage::Order(order) => link.frame().order(order),

@@ -54,8 +54,6 @@ pub(crate) struct InspectRestore<'a>(pub Vec<&'a str>);
 pub(crate) struct Destination {
     /// Why it cannot become the owner of a bucket.
     pub obstacle: Option<String>,
-    /// Whether its cluster version has bucket format 2.
-    pub has_history: bool,
     /// Its `delete_retention_hours`, in milliseconds.
     pub keep_ms: i64,
     /// Empty on a standalone node.
@@ -84,7 +82,6 @@ impl Call for InspectRestore<'_> {
         let existing = response.existing_topics.iter();
         Ok(Destination {
             obstacle: response.obstacle.map(str::to_owned),
-            has_history: response.bucket_format >= 2,
             keep_ms: response.delete_retention_ms,
             nodes: response.nodes.iter().collect(),
             sources: existing

@@ -166,20 +166,7 @@ impl Checked {
 
         retried::<R, _>(async || Ok(client.refresh(None).await?)).await?;
         let call = InspectRestore(wanted.iter().map(|it| &it.topic.name[..]).collect());
-        match client.call(Target::Controller, &call).await {
-            Err(ClientError::NoCommonVersion { .. }) if options.until.is_some() => {
-                self.report
-                    .unchecked
-                    .push("your rights, because the nodes have an older release".into());
-            }
-            Err(ClientError::NoCommonVersion { .. }) => {
-                return Err(RestoreError::Other(
-                    "the nodes have an older release, which cannot check a restore; update them"
-                        .into(),
-                ));
-            }
-            other => self.destination = other?,
-        }
+        self.destination = client.call(Target::Controller, &call).await?;
 
         if options.until.is_some() {
             self.check_copy(cx).await;
@@ -200,17 +187,9 @@ impl Checked {
     async fn check_nodes<R: Runtime>(&mut self, cx: &Context<'_, R>) -> Result<(), RestoreError> {
         let Checked {
             report,
-            source,
             destination,
+            ..
         } = self;
-        let has_history = source
-            .partitions()
-            .any(|(_, it)| it.head.body.history.is_some());
-        if (has_history || source.metadata.is_complete) && !destination.has_history {
-            report
-                .problems
-                .push("the bucket needs cluster version 6; run `highwater cluster upgrade`".into());
-        }
 
         // A living owner renews the bucket meanwhile. A copy of the bucket has the same owner, but lags.
         let before = read_owner::<R>(cx.bucket).await?.ok();

@@ -201,7 +201,6 @@ impl<R: Runtime> Context<'_, R> {
                 page_extents: PAGE_EXTENTS,
                 grace_ms: keep_ms,
                 keep_ms,
-                begins_history: checkpoint.is_some(),
             };
             writer.commit(self.bucket, &partition.head, edits).await?;
             Ok(())

@@ -22,7 +22,7 @@ use crate::Secret;
 const MESSAGE: u8 = 3;
 const CHALLENGE: u8 = 4;
 const PROOF: u8 = 5;
-/// Earlier releases count from zero and answer no challenge, so only the age limits their replays.
+/// Release 0.4.0 challenges only senders that count from here.
 const FIRST_COUNTER: u64 = 1 << 63;
 const HEADER_BYTES: usize = 33;
 /// What sealing adds.
@@ -191,7 +191,7 @@ impl Seal {
                     seen,
                     heard_ms: now_ms,
                 }
-            } else if counter < FIRST_COUNTER || sender == self.sender || mutant("A63") {
+            } else if sender == self.sender || mutant("A63") {
                 Window::default()
             } else {
                 return Ok(Opened::Reply(self.encrypt(CHALLENGE, now_ms, &sender)));
@@ -271,14 +271,11 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_release_is_not_challenged() {
-        let datagram = Seal {
+    fn a_sender_is_challenged_whatever_its_counter() {
+        let mut sender = Seal {
             counter: 0,
             ..process(1)
-        }
-        .seal(0, b"old");
-        let mut receiver = process(2);
-        assert!(delivers(&mut receiver, &datagram));
-        assert!(!delivers(&mut receiver, &datagram));
+        };
+        reply(&mut process(2), &sender.seal(0, b"first"));
     }
 }

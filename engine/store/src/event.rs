@@ -78,7 +78,7 @@ pub enum StoreEvent {
         ticket: u64,
         bytes: Result<BufferSlice, PieceError>,
     },
-    /// Earlier releases reject the data directory from now on, unless this failed.
+    /// The data directory has this format from now on, unless the write failed.
     FormatRaised(Result<u32, DiskError>),
     /// Bytes were truncated: the path of their copy in quarantine, or why there is none.
     Quarantined(Box<(TruncatedBytes, Result<String, String>)>),

@@ -1,5 +1,5 @@
-//! Raises the format of the data directory before the first use of a feature, so that earlier
-//! releases reject it. The superblock is replaced as a whole, and changes in nothing else.
+//! Raises the format of a data directory, so that releases which do not know that format reject it. The
+//! superblock changes in nothing else.
 
 use std::rc::Rc;
 
@@ -22,17 +22,13 @@ pub(crate) enum Raising {
     Writing(u32),
 }
 
-/// The new content of the superblock; `None` if earlier releases reject the directory already.
-fn raised(boot: &dyn BootDisk, format_version: u32) -> Result<Option<Vec<u8>>, DiskError> {
+/// The new superblock; `None` if the directory has that format already.
+fn raised(boot: &dyn BootDisk, format_version: u32) -> Result<Option<Superblock>, DiskError> {
     match Superblock::open(boot) {
-        Ok(it) if it.format_version < format_version => Ok(Some(
-            Superblock {
-                format_version,
-                ..it
-            }
-            .encode()
-            .repeat(COPIES),
-        )),
+        Ok(it) if it.format_version < format_version => Ok(Some(Superblock {
+            format_version,
+            ..it
+        })),
         Ok(_) | Err(SuperblockError::Absent) => Ok(None),
         Err(SuperblockError::Disk(error)) => Err(error),
         Err(_) => Err(CORRUPT),
@@ -40,12 +36,13 @@ fn raised(boot: &dyn BootDisk, format_version: u32) -> Result<Option<Vec<u8>>, D
 }
 
 impl Superblock {
-    /// Raises the format during startup.
+    /// Raises the format during startup. It writes in place, so that a node starts on a full disk too.
     ///
     /// # Errors
     /// The superblock cannot be read or written.
-    pub fn raise_format(boot: &mut dyn BootDisk, version: u32) -> Result<(), DiskError> {
-        raised(boot, version)?.map_or(Ok(()), |bytes| boot.write_whole(PATH, &bytes))
+    pub fn raise_format(boot: &mut dyn BootDisk, version: u32) -> Result<(), SuperblockError> {
+        let next = raised(boot, version).map_err(SuperblockError::Disk)?;
+        next.map_or(Ok(()), |next| next.write(boot))
     }
 }
 
@@ -88,7 +85,7 @@ impl Store {
             }
             Raising::Writing(_) => result.map(|_| None),
         };
-        let Ok(Some(bytes)) = next else {
+        let Ok(Some(superblock)) = next else {
             return self
                 .outbox
                 .event(StoreEvent::FormatRaised(next.map(|_| version)));
@@ -96,7 +93,7 @@ impl Store {
         self.raising = Some(Raising::Writing(version));
         let write = DiskOperation::WriteWhole {
             path: PATH.to_owned(),
-            bytes,
+            bytes: superblock.encode().repeat(COPIES),
         };
         self.outbox
             .request_in_background(token(TokenKind::FormatWrite, 0), write);

@@ -22,19 +22,11 @@ use crate::spare::Spare;
 
 pub(crate) const PATH: &str = "superblock";
 const MAGIC: u32 = 0x4857_5342; // "HWSB"
-/// Format of a data directory that is served, or was when its process ended: it may have journals.
-pub const FORMAT_VERSION: u32 = 2;
-/// Format of one that was stopped cleanly. Versions that know no journal can open it.
-const FORMAT_VERSION_AT_REST: u32 = 1;
-/// Format of one that has or had a compacted topic, served or not. Earlier releases would delete such a
-/// topic's records by retention.
-pub const FORMAT_VERSION_COMPACTED: u32 = 3;
-/// Format of one that has coordinated a share or Streams group. Earlier releases would drop their records.
-pub const FORMAT_VERSION_QUEUES: u32 = 4;
-/// Format of one whose metadata protects records from deletion. Earlier releases would ignore that.
-pub const FORMAT_VERSION_ARCHIVE: u32 = 5;
-/// The journal has an owner, and may begin segments. The field lies in the upper half of what earlier
-/// releases read as the format, so they reject a directory that needs such a journal.
+/// The format of a new data directory, and of every one that this release serves.
+pub const FORMAT_VERSION: u32 = 5;
+/// The oldest format. Every later one only adds to it, so all are read alike.
+const FIRST_FORMAT_VERSION: u32 = 1;
+/// The journal has an owner, and may begin segments.
 pub const JOURNAL_VERSION: u16 = 2;
 pub(crate) const COPIES: usize = 4;
 const AGREEING_MIN: usize = 2;
@@ -128,7 +120,7 @@ impl Superblock {
             cluster_id,
             node_id,
             disk_id,
-            format_version: FORMAT_VERSION_AT_REST,
+            format_version: FORMAT_VERSION,
             journal_version: 0,
             clean_shutdown: true,
             keeps_vote: false,
@@ -156,7 +148,7 @@ impl Superblock {
         }
         for copy in &copies {
             if let Copy::Foreign(found) = copy {
-                let supported = FORMAT_VERSION_ARCHIVE;
+                let supported = FORMAT_VERSION;
                 return Err(SuperblockError::UnknownFormat {
                     found: *found,
                     supported,
@@ -256,7 +248,6 @@ impl Superblock {
     ) -> Result<(), SuperblockError> {
         let next = Superblock {
             sequence: self.sequence + 1,
-            format_version: FORMAT_VERSION,
             served_run: run,
             served_cores: cores,
             ..*self
@@ -270,7 +261,6 @@ impl Superblock {
     /// The disk refuses.
     pub fn mark_clean(&mut self, boot: &mut dyn BootDisk) -> Result<(), SuperblockError> {
         let next = Superblock {
-            format_version: FORMAT_VERSION_AT_REST,
             journal_version: 0,
             clean_shutdown: true,
             sequence: self.sequence + 1,
@@ -286,15 +276,15 @@ impl Superblock {
     ) -> Result<(), SuperblockError> {
         // Core 0 may have raised the format since this copy was read.
         let stored = Superblock::open(boot).map_or(0, |it| it.format_version);
-        if stored.max(self.format_version) >= FORMAT_VERSION_COMPACTED && !mutant("K13") {
-            next.format_version = stored.max(self.format_version);
+        if !mutant("K13") {
+            next.format_version = next.format_version.max(stored);
         }
         next.write(boot)?;
         *self = next;
         Ok(())
     }
 
-    fn write(&self, boot: &mut dyn BootDisk) -> Result<(), SuperblockError> {
+    pub(crate) fn write(&self, boot: &mut dyn BootDisk) -> Result<(), SuperblockError> {
         let block = self.encode();
         let pair = [block.as_slice(), block.as_slice()].concat();
         for half in 0..2u64 {
@@ -354,7 +344,7 @@ pub(crate) fn decode(block: &[u8]) -> Copy {
     }
     let format_version = u32::from(u16::from_le_bytes(take(block, 4)));
     let journal_version = u16::from_le_bytes(take(block, 6));
-    if !(FORMAT_VERSION_AT_REST..=FORMAT_VERSION_ARCHIVE).contains(&format_version) {
+    if !(FIRST_FORMAT_VERSION..=FORMAT_VERSION).contains(&format_version) {
         return Copy::Foreign(format_version);
     }
     if ![0, JOURNAL_VERSION].contains(&journal_version) {

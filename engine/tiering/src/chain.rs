@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use self::listing::{LOOK_BACK, every_sequence, last_sequences, signpost};
 use crate::bucket::{Bucket, TierError};
-use crate::format::{Flaw, require, seal_as, unseal_extended};
+use crate::format::{FORMAT, Flaw, require, seal_as, unseal_extended};
 
 pub use self::listing::sequences;
 
@@ -22,11 +22,6 @@ pub type Owner = [u8; 16];
 pub trait Body: Clone + Default + Serialize + DeserializeOwned {
     /// How many versions stay. At least two.
     const KEPT: u64;
-
-    /// The lowest format that can hold the value.
-    fn format(&self) -> u8 {
-        1
-    }
 
     fn is_valid(&self) -> bool {
         true
@@ -128,10 +123,7 @@ impl<T: Body> Version<T> {
             bucket.delete(vec![name.clone()]).await?;
         }
         bucket
-            .create(
-                name.clone(),
-                vec![seal_as(next.body.format(), &next).into()],
-            )
+            .create(name.clone(), vec![seal_as(FORMAT, &next).into()])
             .await?;
 
         let all = last_sequences(bucket, directory, next.sequence).await?;

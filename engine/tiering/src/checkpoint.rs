@@ -77,10 +77,6 @@ impl PartitionCut {
 impl Body for Checkpoint {
     const KEPT: u64 = 4;
 
-    fn format(&self) -> u8 {
-        2
-    }
-
     fn is_valid(&self) -> bool {
         let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
         partitions.flatten().all(PartitionCut::is_valid)

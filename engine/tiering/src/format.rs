@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8] = b"HWT";
-/// The newest format that this release reads.
-const FORMAT_MAX: u8 = 2;
+/// The format of every new version of a chain, and the newest that this release reads.
+pub(crate) const FORMAT: u8 = 2;
 /// The largest batch, and its aborted ranges.
 const EXTENT_BYTES_MAX: u32 = 576 << 20;
 
@@ -24,7 +24,7 @@ pub(crate) fn require(holds: bool, why: &'static str) -> Result<(), Flaw> {
     holds.then_some(()).ok_or(Flaw::Corrupt(why))
 }
 
-/// Seals a value of format 1.
+/// Seals a part of an object. Format 2 has not changed those, so they keep the number 1.
 pub fn seal(value: &impl Serialize) -> Vec<u8> {
     seal_as(1, value)
 }
@@ -64,7 +64,7 @@ fn open_envelope(bytes: &[u8]) -> Result<(u8, &[u8]), Flaw> {
         "its checksum is wrong",
     )?;
     match covered.strip_prefix(MAGIC) {
-        Some([format @ 1..=FORMAT_MAX, body @ ..]) => Ok((*format, body)),
+        Some([format @ 1..=FORMAT, body @ ..]) => Ok((*format, body)),
         Some(_) => Err(Flaw::Newer),
         None => Err(Flaw::Corrupt("Highwater has not written it")),
     }

@@ -125,10 +125,6 @@ pub struct Head {
 impl Body for Head {
     const KEPT: u64 = 4;
 
-    fn format(&self) -> u8 {
-        if self.history.is_some() { 2 } else { 1 }
-    }
-
     fn is_valid(&self) -> bool {
         self.spans().all(Span::is_valid)
             && self.cut.iter().all(|cut| cut.span.is_valid())

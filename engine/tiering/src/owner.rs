@@ -27,10 +27,6 @@ pub struct Tenure {
 
 impl Body for Tenure {
     const KEPT: u64 = 4;
-
-    fn format(&self) -> u8 {
-        if self.renewals == 0 { 1 } else { 2 }
-    }
 }
 
 /// The last renewal in a cluster's metadata.

@@ -89,7 +89,6 @@ impl Partition {
             page_extents: PAGE_EXTENTS,
             grace_ms: 0,
             keep_ms: self.keep_ms,
-            begins_history: true,
         };
         now(writer.commit(&self.bucket, &self.head, vec![edit])).map(|it| self.head = it)
     }

@@ -24,10 +24,10 @@ pub enum Call {
         outcome: Outcome,
         stamp: Stamp,
         /// The timestamp of all markers of the transaction, so that a copy up to a moment has all of it or
-        /// nothing. Before cluster version 6 it is `None`, and each leader takes its own time.
+        /// nothing. Without it each leader takes its own time.
         decided_ms: Option<Timestamp>,
     },
-    /// To a coordinator. The reply is a [`Verdict`]. Earlier releases drop this call.
+    /// To a coordinator. The reply is a [`Verdict`].
     Inquire(Inquiry),
 }
 

@@ -94,9 +94,8 @@ impl std::fmt::Display for Rejection {
             }
             Rejection::Silent(peer) => write!(
                 to,
-                "node {} accepts connections but does not respond: it is starting, hangs, or runs an older \
-                 release that rejects this node (see its log). It may hold the cluster's data, so this \
-                 node founds no cluster until that node responds or is stopped",
+                "node {} accepts connections but does not respond: it is starting or hangs. It may hold \
+                 the cluster's data, so this node founds no cluster until that node responds or is stopped",
                 peer.0
             ),
         }
@@ -323,7 +322,7 @@ fn compare(mine: &Hello, theirs: &Hello) -> Result<(), Rejection> {
     let peer = theirs.node;
     let histories = mine.history.as_ref().zip(theirs.history.as_ref());
     if let Some((my, their)) = histories {
-        // Between members the history decides: older releases let nodes with other founders join.
+        // Between members the history decides: in older data, their founders may differ.
         let is_any_new = !my.is_member || !their.is_member;
         let are_founders = !my.founders.is_empty() && !their.founders.is_empty();
         if is_any_new && are_founders && my.founders != their.founders && !mutant("C20") {

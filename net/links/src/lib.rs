@@ -11,8 +11,7 @@
 //! listens at one address for all of its cores; the greeting says which one is meant.
 //!
 //! Two cores 0 have two links. The *control lane* carries heartbeats, votes and metadata, so that they
-//! never wait behind records. The *data lane* is dialled once the control lane is up. Before version 4
-//! there is only the first, which carries both.
+//! never wait behind records. The *data lane* is dialled once the control lane is up.
 //!
 //! Both ends dial, because only who dials learns that nobody listens any more, which is the fastest sign
 //! that a process has ended. So two connections may come about. If their greetings cross, both ends keep
@@ -24,7 +23,8 @@
 //! say sends an empty frame now and then; a link on which no byte arrives for too long is closed, and
 //! dialled until the node answers. A frame never arrives after one that was sent later to the same lane.
 //!
-//! Nodes are linked only if they belong to the same history of the cluster: see `admission`.
+//! Nodes are linked only if they belong to the same history of the cluster: see `admission`. A node
+//! with older data is not linked to nodes that could still serve with that data: see `links::versions`.
 
 #![forbid(unsafe_code)]
 

@@ -3,6 +3,7 @@
 mod addresses;
 mod greeting;
 mod lanes;
+mod versions;
 
 pub use lanes::Shortage;
 
@@ -12,7 +13,6 @@ use std::net::SocketAddr;
 use highwater_base::prng::Prng;
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId, Now};
 use highwater_consensus::VoterSet;
-use highwater_membership::version::CONTROL_LANE;
 use highwater_peer::{Entries, FrameError};
 use highwater_port::{CloseKind, CloseReason, ConnectError, ConnectFailure, ConnectionId, Outbox};
 
@@ -138,7 +138,7 @@ pub enum Received<'a> {
 #[derive(Debug)]
 struct Known {
     target: Target,
-    /// The data lane between two cores 0 is dialled only while a control lane shows that both have one.
+    /// The data lane between two cores 0 is dialled only while their control lane is up.
     is_held: bool,
     /// The two cores share no slots. Only the end that has dialled closes the link, because the other end
     /// may have dialled on newer metadata.
@@ -157,22 +157,12 @@ impl Known {
             .filter(|_| self.address.is_some() && !self.is_held)
     }
 
-    /// Whether it is the control lane to an older release, which sends its data there too.
-    fn is_shared(&self) -> bool {
-        self.target.is_control
-            && self
-                .link
-                .as_ref()
-                .is_some_and(|link| link.version < CONTROL_LANE)
-    }
-
     /// Takes the link away, and reports that.
     fn take_link(&mut self, events: &mut Vec<Event>) -> Option<Link> {
         self.link.as_ref()?;
         if self.target.is_control {
             events.push(Event::ControlDown(self.target.peer.node));
-        }
-        if !self.target.is_control || self.is_shared() {
+        } else {
             events.push(Event::Down(self.target.peer));
         }
         self.link.take()
@@ -213,7 +203,7 @@ pub struct Links {
     /// recurred since [`Links::take_rejections`].
     reported: Vec<(NodeId, String, bool)>,
     timeout_ns: u64,
-    versions: (u16, u16),
+    versions: versions::Versions,
     /// Nodes whose control lane is down.
     unreachable: Vec<NodeId>,
     prng: Prng,
@@ -232,7 +222,7 @@ impl Links {
             superseded: Vec::new(),
             reported: Vec::new(),
             timeout_ns: TIMEOUT_NS,
-            versions: highwater_peer::PROTOCOL,
+            versions: versions::Versions::default(),
             unreachable: Vec::new(),
             prng: Prng::new(seed),
         }
@@ -285,9 +275,7 @@ impl Links {
 
     /// The link for data to a core, if it is up. What is put there leaves at the end of the turn.
     pub fn to(&mut self, peer: Peer) -> Option<&mut Link> {
-        let has_data = |it: &&mut Known| !it.target.is_control || it.is_shared();
-        let known = self.known.iter_mut().filter(|it| it.target.peer == peer);
-        known.filter(has_data).find_map(|it| it.link.as_mut())
+        self.known(Target::data(peer))?.link.as_mut()
     }
 
     /// One of the data lanes to a node.

@@ -264,46 +264,73 @@ fn registrations_from_before_a_recovery_do_not_admit_an_old_disk() {
     ));
 }
 
-/// A node of an older release dials. It sends no history. Returns whether it is admitted.
-fn older_release_dials(dialler: (i32, u8), acceptor: &mut Node) -> bool {
-    let (mut old, connection) = (
-        formatted(dialler, &[dialler.0]),
-        connection(dialler.0, acceptor.id),
-    );
-    old.dial(acceptor.id, Ok(connection));
-    let (sent, mut lane) = (old.greeting().expect("it greets"), Lane::default());
+/// The versions that release 0.3.0 accepts at cluster version 5.
+const OLDER_RELEASE: (u16, u16) = (5, 5);
+/// Those of release 0.4.0: before `cluster upgrade`, after it, and on an empty disk.
+const NOT_UPGRADED: (u16, u16) = (5, 6);
+const UPGRADED: (u16, u16) = (6, 6);
+const EMPTY: (u16, u16) = (2, 6);
+
+/// A node that accepts these versions dials another. Returns whether it is admitted.
+fn dials_with(protocol: (u16, u16), mut dialler: Node, acceptor: &mut Node) -> bool {
+    let connection = connection(dialler.id, acceptor.id);
+    dialler.dial(acceptor.id, Ok(connection));
+    let (sent, mut lane) = (dialler.greeting().expect("it greets"), Lane::default());
     let Ok(Some(Entry::Hello(hello))) = lane.decode(&sent).and_then(|mut it| it.take_next()) else {
         panic!("it is a greeting");
     };
+
     let (mut frame, mut bytes) = (Frame::default(), Vec::new());
-    frame.hello(&Hello {
-        protocol: (2, 3),
-        history: None,
-        ..hello
-    });
+    frame.hello(&Hello { protocol, ..hello });
     frame.finish(&mut bytes);
     acceptor.links.accepted(NOW, connection);
     acceptor.receive(connection, &bytes[4..])
 }
 
-/// It takes any greeting for an acceptance.
+fn member_at(version: u16) -> Node {
+    let mut node = member((1, 11), FIRST);
+    node.links.require_version(version);
+    node
+}
+
 #[test]
-fn an_older_release_is_admitted_by_its_disk_and_rejected_without_a_greeting() {
-    for (disk, is_admitted) in [(12, true), (22, false)] {
-        let mut one = member((1, 11), FIRST);
-        assert_eq!(older_release_dials((2, disk), &mut one), is_admitted);
-        assert_eq!(one.greeting().is_some(), is_admitted);
+fn a_node_of_an_older_release_is_rejected_with_the_remedy() {
+    for version in [5, 6] {
+        let mut one = member_at(version);
+        assert!(!dials_with(OLDER_RELEASE, member((2, 12), FIRST), &mut one));
+        assert_eq!(one.logged("node 2 runs an older release"), 1);
+        assert_eq!(one.logged("stop all nodes"), 1);
+        assert_eq!(one.events.len(), 1, "the host hears of no link");
+        assert_eq!(one.links.older_peer_ns(), Some(NOW.monotonic_ns));
+        assert!(one.greeting().is_some(), "node 2 can log the reason too");
     }
 }
 
-/// It closes the connection when it sees the new disk in the response.
 #[test]
-fn a_survivor_of_an_older_release_does_not_agree_by_dialling() {
-    let (mut two, mut three) = (formatted((2, 22), FOUNDERS), formatted((3, 23), FOUNDERS));
-    for node in [&mut two, &mut three] {
-        assert!(older_release_dials((1, 11), node) && node.greeting().is_some());
+fn a_cluster_that_was_not_upgraded_is_rejected_with_the_remedy() {
+    for mut one in [member_at(5), formatted((1, 11), FOUNDERS)] {
+        assert!(!dials_with(NOT_UPGRADED, member((2, 12), FIRST), &mut one));
+        assert_eq!(one.logged("run `highwater cluster upgrade`"), 1);
+        assert_eq!(one.events.len(), 1, "the host hears of no link");
+        assert_eq!(one.links.older_peer_ns(), Some(NOW.monotonic_ns));
+        assert_eq!(one.greeting(), None, "node 2 would take it for a link");
     }
-    assert!(!meet(&mut two, &mut three));
+}
+
+#[test]
+fn the_last_release_is_linked_once_either_node_knows_of_the_upgrade() {
+    for (version, theirs) in [(5, UPGRADED), (6, UPGRADED), (6, NOT_UPGRADED), (6, EMPTY)] {
+        let mut one = member_at(version);
+        let is_linked = dials_with(theirs, member((2, 12), FIRST), &mut one);
+        assert!(is_linked, "version {version} and {theirs:?}");
+        assert_eq!(one.links.older_peer_ns(), None);
+    }
+}
+
+#[test]
+fn founders_of_this_release_and_the_last_are_linked() {
+    let mut one = formatted((1, 11), &[1, 2]);
+    assert!(dials_with(EMPTY, formatted((2, 12), &[1, 2]), &mut one));
 }
 
 #[test]

@@ -41,10 +41,9 @@ fn dials(links: &mut Links, node: i32, cores: u16) -> Vec<u64> {
 #[test]
 fn the_limit_has_room_for_both_ends_to_dial_every_lane() {
     for (kinds, cores, others, lanes) in [
-        (SlotKinds::Modulo, 24, &[23, 23][..], 2 * 23 * 24),
+        (SlotKinds::Both, 24, &[23, 23][..], 2 * 23 * 24),
         (SlotKinds::Range, 24, &[23, 23], 2 * 46),
         (SlotKinds::Both, 128, &[128; 8], 8 * 128),
-        (SlotKinds::Modulo, 62, &[64], 31 * 64),
     ] {
         let limit = Arc::new(AtomicUsize::new(0));
         let mut dialled = 0;

@@ -474,10 +474,7 @@ fn with_range_slots_two_nodes_keep_at_most_as_many_links_as_they_have_cores() {
     world.cores.fill(0);
     world.start_with(0, 23);
     world.start_with(1, 24);
-    for (kinds, data_lanes) in [
-        (SlotKinds::Modulo, 23 * 24),
-        (SlotKinds::Range, 23 + 24 - 1),
-    ] {
+    for (kinds, data_lanes) in [(SlotKinds::Both, 23 * 24), (SlotKinds::Range, 23 + 24 - 1)] {
         for place in Vec::from_iter(world.machines.services().map(|(place, _)| place)) {
             let other = world.cores[1 - place.machine];
             let planned = world

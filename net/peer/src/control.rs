@@ -12,7 +12,6 @@ use crate::hello::{Hello, History};
 
 const OUTDATED: u8 = 1;
 const TAKEN: u8 = 2;
-/// An earlier release cannot decode it and closes the connection, so that node stays out too.
 const REMOVED: u8 = 3;
 const NOBODY: i32 = -1;
 /// Longest list in a table. A greeting has at most two entries more than there are voters.

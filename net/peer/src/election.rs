@@ -4,7 +4,7 @@ use highwater_base::{Epoch, NodeId, Offset, Position};
 use highwater_consensus::{
     Ballot, Fenced, Incarnation, Partition, Proposal, Quorum, SetVersion, VoterSet,
 };
-use highwater_membership::{Fence, Order, Report, version};
+use highwater_membership::{Fence, Order, Report};
 
 use crate::FrameError;
 use crate::control;
@@ -32,12 +32,11 @@ const VOTED: u8 = 4;
 const ALIVE: u8 = 5;
 const HEARD: u8 = 6;
 const LATE: u8 = 7;
-/// Since [`version::TAIL_IN_DOUBT`].
 const WOULD_IN_DOUBT: u8 = 8;
 const VOTED_IN_DOUBT: u8 = 9;
 const ABSTAINS: u8 = 10;
 
-/// What a fenced replica says of its log. Older versions take a state that they do not know for `WHOLE`.
+/// What a fenced replica says of its log.
 const UNVERIFIED: u8 = 0;
 const WHOLE: u8 = 1;
 /// Such a tail counts as in doubt, too.
@@ -152,22 +151,6 @@ impl Frame {
     pub fn voters(&mut self, voters: &VoterSet) {
         self.entries.push(VOTERS);
         voters.encode(&mut self.entries);
-    }
-
-    /// As [`Frame::ballot`], for a peer that speaks this version of the protocol.
-    pub fn ballot_in_version(&mut self, ballot: Ballot, version: u16) {
-        let in_doubt = false;
-        match ballot {
-            _ if version >= version::TAIL_IN_DOUBT => self.ballot(ballot),
-            Ballot::PreVoted { term, .. } => self.ballot(Ballot::PreVoted { term, in_doubt }),
-            Ballot::Voted { term, .. } => self.ballot(Ballot::Voted { term, in_doubt }),
-            Ballot::Abstains { .. } => {}
-            Ballot::RequestPreVote { .. }
-            | Ballot::RequestVote { .. }
-            | Ballot::Heartbeat { .. }
-            | Ballot::HeartbeatAck { .. }
-            | Ballot::StaleTerm { .. } => self.ballot(ballot),
-        }
     }
 
     /// From one voter of the metadata log to another.

@@ -1,13 +1,11 @@
 //! The first thing on a connection, in both directions: who speaks, and in which versions of the protocol.
 
+use highwater_base::mutants::mutant;
 use highwater_base::{ClusterId, CoreId, DiskId, NodeId};
 use highwater_membership::version;
 
 /// The versions of the protocol that this node speaks, first and last.
 pub const PROTOCOL: (u16, u16) = (version::OLDEST, version::NEWEST);
-
-/// From this version on, a greeting has [`Hello::recorded_disks`] and [`Hello::history`].
-const HISTORY_VERSION: u16 = 4;
 
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +22,7 @@ pub struct Hello {
     pub to_core: CoreId,
     /// How many the node has.
     pub cores: u16,
+    /// The versions that the sender accepts. The first is at least its cluster's version.
     pub protocol: (u16, u16),
     /// Bits that a receiver ignores unless it knows them: [`Hello::DATA_LANE`].
     pub features: u64,
@@ -31,7 +30,7 @@ pub struct Hello {
     pub credentials: Vec<u8>,
     /// The disks that the sender has on record for the receiver, by its registration and as a voter.
     pub recorded_disks: Vec<DiskId>,
-    /// Only core 0 sends it, and only since version 4.
+    /// Only core 0 sends it.
     pub history: Option<History>,
 }
 
@@ -70,25 +69,22 @@ pub enum Stranger {
     #[error("no node can be core {core} of {cores} on node {node}")]
     Invalid { node: i32, core: u16, cores: u16 },
     #[error(
-        "node {node} speaks versions {theirs:?} of the protocol between nodes, this one {mine:?}"
+        "node {node} runs an older release: it speaks versions up to {theirs} of the protocol between \
+         nodes, and this node needs {needed}. A rolling upgrade starts from the last release. To skip \
+         releases, stop all nodes before you start any of them with this one; see \"Restarts and \
+         upgrades\" in docs/operations.md"
     )]
-    Protocol {
-        node: i32,
-        theirs: (u16, u16),
-        mine: (u16, u16),
-    },
+    Older { node: i32, theirs: u16, needed: u16 },
+    #[error(
+        "node {node} runs a newer version: it needs version {needed} of the protocol between nodes, and \
+         this node speaks versions up to {mine}. Start this node with the release of node {node}"
+    )]
+    Newer { node: i32, mine: u16, needed: u16 },
 }
 
 impl Hello {
     /// The connection carries partitions only. Without it, one between two cores 0 is the control lane.
     pub const DATA_LANE: u64 = 1;
-
-    /// Whether the sender works out from the receiver's greeting that it is rejected. An older release
-    /// takes any greeting for an acceptance.
-    #[must_use]
-    pub fn understands_rejection(&self) -> bool {
-        self.protocol.1 >= HISTORY_VERSION
-    }
 
     /// The version of the protocol that both nodes speak.
     ///
@@ -116,14 +112,22 @@ impl Hello {
                 me: self.node.0,
             });
         }
-        let version = self.protocol.1.min(theirs.protocol.1);
-        if version < self.protocol.0.max(theirs.protocol.0) {
-            return Err(Stranger::Protocol {
+
+        let ((my_first, my_last), (their_first, their_last)) = (self.protocol, theirs.protocol);
+        if their_last < my_first && !mutant("C50") {
+            return Err(Stranger::Older {
                 node,
-                theirs: theirs.protocol,
-                mine: self.protocol,
+                theirs: their_last,
+                needed: my_first,
             });
         }
-        Ok(version)
+        if my_last < their_first {
+            return Err(Stranger::Newer {
+                node,
+                mine: my_last,
+                needed: their_first,
+            });
+        }
+        Ok(my_last.min(their_last))
     }
 }

@@ -32,18 +32,18 @@
 //! | 21 | voters | who keeps the metadata log: `highwater_consensus::VoterSet::encode` |
 //! | 22 | missing | topic id 16, partition i32, offset i64: the sender's log is damaged from there on |
 //! | 23 | found | topic id 16, partition i32, offset i64, u8: 0 where it is damaged as well, bytes u32 |
-//! | 24 | digest | since version 3: topic id 16, partition i32, from i64, to i64, checksum u32 |
-//! | 25 | first offset | since version 4: offset i64, then a *batches* entry that begins there |
-//! | 26 | corrupt | since version 4: topic id 16, partition i32, offset i64 of a corrupt batch |
-//! | 27 | producers request | since version 4: topic id 16, partition i32, the leader's first offset i64 |
-//! | 28 | producers | since version 4: the same, then bytes u32: the producer state before that offset |
-//! | 29 | sync state | since version 4: two lists, each a number u32, then topic id 16, partition i32 |
-//! | 30 | detached | since version 4: u8, whether the sender has lost contact with the controller |
-//! | 31 | generation | since version 4: topic id 16, partition i32, a status |
-//! | 32 | producers at base | since version 4: the same, then bytes u32: the producer state there |
-//! | 33 | piece request | since version 4: topic id 16, partition i32, a piece |
-//! | 34 | piece | since version 4: the same, u8: 0 sent, 1 busy, 2 absent, 3 corrupt, then bytes u32 |
-//! | 35 | call | since version 4: bytes u32, a call to a leader or its reply, for any core |
+//! | 24 | digest | topic id 16, partition i32, from i64, to i64, checksum u32 |
+//! | 25 | first offset | offset i64, then a *batches* entry that begins there |
+//! | 26 | corrupt | topic id 16, partition i32, offset i64 of a corrupt batch |
+//! | 27 | producers request | topic id 16, partition i32, the leader's first offset i64 |
+//! | 28 | producers | the same, then bytes u32: the producer state before that offset |
+//! | 29 | sync state | two lists, each a number u32, then topic id 16, partition i32 |
+//! | 30 | detached | u8, whether the sender has lost contact with the controller |
+//! | 31 | generation | topic id 16, partition i32, a status |
+//! | 32 | producers at base | the same, then bytes u32: the producer state there |
+//! | 33 | piece request | topic id 16, partition i32, a piece |
+//! | 34 | piece | the same, u8: 0 sent, 1 busy, 2 absent, 3 corrupt, then bytes u32 |
+//! | 35 | call | bytes u32, a call to a leader or its reply, for any core |
 //!
 //! A *generation* is a base i64, a counter u32 and a nonce u32. A *status* is a generation, an epoch u32,
 //! the log start i64, the aged base i64 and flags u8. A *piece* is a generation, a file's base offset i64

@@ -307,8 +307,7 @@ fn nodes_that_do_not_belong_together_know_why() {
         protocol: (PROTOCOL.1 + 1, PROTOCOL.1 + 3),
         ..two.clone()
     };
-    let named = format!("versions {:?}", much_newer.protocol);
-    assert!(strange(one.agree(&much_newer)).contains(&named));
+    assert!(strange(one.agree(&much_newer)).contains("Start this node with the release of node 2"));
     let elsewhere = Hello {
         cluster: ClusterId([4; 16]),
         ..two.clone()
@@ -316,22 +315,4 @@ fn nodes_that_do_not_belong_together_know_why() {
     assert!(strange(one.agree(&elsewhere)).contains("belongs to cluster"));
     assert!(strange(one.agree(&hello(2, 9))).contains("expects node 9"));
     assert!(strange(one.agree(&hello(3, 1))).contains("node"));
-}
-
-#[test]
-fn a_peer_of_version_3_gets_only_ballots_that_it_knows() {
-    let bytes = |fill: &dyn Fn(&mut Frame)| {
-        let (mut frame, mut bytes) = (Frame::default(), Vec::new());
-        fill(&mut frame);
-        frame.finish(&mut bytes);
-        bytes
-    };
-    let term = Epoch(7);
-    let voted = |in_doubt| Ballot::Voted { term, in_doubt };
-    let would = |in_doubt| Ballot::PreVoted { term, in_doubt };
-    let sent = |ballot, version| bytes(&|it| it.ballot_in_version(ballot, version));
-    assert_eq!(sent(voted(true), 3), bytes(&|it| it.ballot(voted(false))));
-    assert_eq!(sent(would(true), 3), bytes(&|it| it.ballot(would(false))));
-    assert_eq!(sent(Ballot::Abstains { term }, 3), bytes(&|_| {}));
-    assert_eq!(sent(voted(true), 4), bytes(&|it| it.ballot(voted(true))));
 }

@@ -53,7 +53,7 @@ async fn drain(client: &Client, leaving: &[i32]) -> Result<(), CommandError> {
 }
 
 /// Waits until the leaving nodes have given up their votes, so that stopping them costs no voter. They keep
-/// those if fewer than three nodes stay, and under the controller of an earlier release.
+/// those if fewer than three nodes stay.
 async fn await_votes(
     client: &Client,
     layout: &Layout,
@@ -62,7 +62,7 @@ async fn await_votes(
     let report = super::balancer::report(client).await?.unwrap_or_default();
     let nodes = report.layout.active_nodes();
     let staying = nodes.filter(|it| layout.is_up(it.id) && !leaving.contains(&it.id));
-    if report.healing.is_none() || staying.count() < 3 {
+    if staying.count() < 3 {
         return Ok(());
     }
 

@@ -197,7 +197,7 @@ async fn survival(
     Some(Survival::of(&quorums, &BTreeMap::from_iter(racks)))
 }
 
-/// Adds what this command finds out by itself, which works with nodes of earlier releases too.
+/// Adds what this command finds out by itself.
 async fn add_own_checks(
     client: &Client,
     (cluster, metadata): (&ClusterDescription, &MetadataAnswer),

@@ -23,7 +23,8 @@ pub(super) async fn run(common: Common, dry_run: bool) -> Result<(), CommandErro
             .call(Target::Broker(node.id), &DescribeFeatures)
             .await?;
         let feature = features.get(FEATURE);
-        let feature = feature.ok_or_else(|| refused("runs an older release"))?;
+        let feature =
+            feature.ok_or_else(|| refused("has no cluster version, so it is not Highwater"))?;
         (from, to) = (from.max(feature.finalized), to.max(feature.known));
     }
     let upgrade = UpgradeFeature {

@@ -1,6 +1,4 @@
 //! What `top` reads of a node's operations endpoint (`/v1/openapi.json` there describes it).
-//!
-//! Fields that a node of another version lacks count as zero.
 
 use crate::http::OpsClient;
 
@@ -9,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 /// A node's counters at one moment.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(super) struct Sample {
     #[serde(skip)]
     pub node: Node,
@@ -26,15 +23,14 @@ pub(super) struct Sample {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(super) struct SlowRequests {
     pub requests: Vec<SlowRequest>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
 pub(super) struct SlowRequest {
     /// The endpoint does not send it; the view fills it in.
+    #[serde(skip_deserializing)]
     pub node: i32,
     pub timestamp: i64,
     pub core: u16,
@@ -51,7 +47,6 @@ pub(super) struct SlowRequest {
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
 pub(super) struct Stages {
     pub queue_ns: u64,
     pub disk_ns: u64,
@@ -59,7 +54,6 @@ pub(super) struct Stages {
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
 pub(super) struct Turn {
     pub core: u16,
     pub took_ns: u64,
@@ -68,14 +62,12 @@ pub(super) struct Turn {
 
 /// The first page, in name order.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(super) struct Topics {
     pub topics: Vec<Topic>,
     pub next: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(super) struct Topic {
     pub name: String,
     pub log_bytes: u64,
@@ -88,7 +80,6 @@ pub(super) struct Topic {
 
 /// What the bucket has of the partitions that a node leads.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(super) struct Tier {
     pub bucket_bytes: u64,
     pub known_partitions: u64,
@@ -96,14 +87,12 @@ pub(super) struct Tier {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(super) struct Connections {
     pub total: usize,
     pub connections: Vec<Connection>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(super) struct Connection {
     pub client_id: String,
     pub peer: String,
@@ -112,7 +101,6 @@ pub(super) struct Connection {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(crate) struct Node {
     #[serde(rename = "node")]
     pub facts: Facts,
@@ -120,7 +108,6 @@ pub(crate) struct Node {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(crate) struct Facts {
     pub node_id: i32,
     pub cluster_id: String,
@@ -128,14 +115,12 @@ pub(crate) struct Facts {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(crate) struct Process {
     pub cpu_seconds: f64,
     pub resident_bytes: u64,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(super) struct Core {
     pub core: u16,
     pub connections: u64,
@@ -152,7 +137,6 @@ pub(super) struct Core {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(super) struct Holder {
     pub party: String,
     pub resource: String,
@@ -160,7 +144,6 @@ pub(super) struct Holder {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(super) struct Times {
     pub produce: Distribution,
     pub produce_queue: Distribution,
@@ -170,7 +153,6 @@ pub(super) struct Times {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
 pub(super) struct Distribution {
     pub buckets: Vec<u64>,
     pub count: u64,
@@ -219,8 +201,7 @@ pub(super) fn sample(agent: &OpsClient, address: &str, at_ns: u64) -> Result<Sam
         at_ns,
         topics: get(agent, address, "/v1/topics")?,
         connections: get(agent, address, "/v1/connections")?,
-        // Earlier releases lack this route.
-        slow: get(agent, address, "/v1/slow-requests").unwrap_or_default(),
+        slow: get(agent, address, "/v1/slow-requests")?,
         ..cores
     })
 }

@@ -1,7 +1,6 @@
 //! The Kafka APIs, one row each. `net/wire/schema` has their messages and versions.
 
 use highwater_base::ErrorCode;
-use highwater_membership::version;
 use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::{ApiKey, EncodeError};
 
@@ -13,15 +12,15 @@ use crate::base::request_order::State;
 macro_rules! with_apis {
     ($user:ident) => { $user! {
         AcceptBucketLoss: archive::accept_bucket_loss {
-            reads [Topics] changes [Topics] needs [Alter Cluster] since ARCHIVE
+            reads [Topics] changes [Topics] needs [Alter Cluster]
         }
         AddOffsetsToTxn: add_offsets_to_txn::handle {
             reads [Topics, Transactions] changes [Transactions]
-            needs [Write TransactionalId, Read Group, Read Topic] since TRANSACTIONS response Small
+            needs [Write TransactionalId, Read Group, Read Topic] response Small
         }
         AddPartitionsToTxn: add_partitions_to_txn::handle {
             reads [Topics, Transactions] changes [Transactions] needs [Write TransactionalId, Write Topic]
-            since TRANSACTIONS response Small
+            response Small
         }
         AlterClientQuotas: client_quotas::handle_alter {
             reads [Topics] changes [Topics] needs [AlterConfigs Cluster]
@@ -38,7 +37,7 @@ macro_rules! with_apis {
             reads [Topics] changes [] needs [Alter Cluster]
         }
         AlterShareGroupOffsets: share_offsets::handle_alter {
-            reads [Topics, Groups] changes [Groups] needs [Read Group, Read Topic] since QUEUES
+            reads [Topics, Groups] changes [Groups] needs [Read Group, Read Topic]
         }
         AlterUserScramCredentials: scram_credentials::handle_alter {
             reads [Topics] changes [Topics] needs [Alter Cluster]
@@ -47,17 +46,17 @@ macro_rules! with_apis {
             reads [] changes [] needs [] response Small
         }
         AttachTopic: archive::attach_topic {
-            reads [Topics] changes [Topics] needs [Alter Cluster] since ARCHIVE
+            reads [Topics] changes [Topics] needs [Alter Cluster]
         }
         ClaimBucket: archive::claim_bucket {
-            reads [Topics] changes [Topics] needs [Alter Cluster] since ARCHIVE
+            reads [Topics] changes [Topics] needs [Alter Cluster]
         }
         ConsumerGroupDescribe: consumer_group_describe::handle {
-            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] since TRANSACTIONS
+            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic]
             response Description
         }
         ConsumerGroupHeartbeat: consumer_group_heartbeat::handle {
-            reads [] changes [] needs [Read Group, Describe Topic] since TRANSACTIONS
+            reads [] changes [] needs [Read Group, Describe Topic]
             response Small
         }
         CreateAcls: acls::handle_create {
@@ -79,7 +78,7 @@ macro_rules! with_apis {
             reads [Topics, Records] changes [Records] needs [Delete Topic]
         }
         DeleteShareGroupOffsets: share_offsets::handle_delete {
-            reads [Topics, Groups] changes [Groups] needs [Delete Group, Read Topic] since QUEUES
+            reads [Topics, Groups] changes [Groups] needs [Delete Group, Read Topic]
         }
         DeleteTopics: delete_topics::handle {
             reads [Topics] changes [Topics] needs [Delete Topic] or [Delete Cluster]
@@ -110,21 +109,21 @@ macro_rules! with_apis {
             denied AtAdmission describe_log_dirs::DescribeLogDirsResponse response Listing
         }
         DescribeProducers: describe_producers::handle {
-            reads [Topics, Records] changes [] needs [Read Topic] since TRANSACTIONS response Description
+            reads [Topics, Records] changes [] needs [Read Topic] response Description
         }
         DescribeQuorum: describe_quorum::handle {
             reads [Topics] changes [] needs [Describe Cluster]
             denied AtAdmission describe_quorum::DescribeQuorumResponse
         }
         DescribeShareGroupOffsets: share_offsets::handle_describe {
-            reads [Topics, Groups] changes [Groups] needs [Describe Group, Describe Topic] since QUEUES
+            reads [Topics, Groups] changes [Groups] needs [Describe Group, Describe Topic]
             response Description
         }
         DescribeTopicPartitions: describe_topic_partitions::handle {
             reads [Topics] changes [] needs [Describe Topic]
         }
         DescribeTransactions: describe_transactions::handle {
-            reads [Topics, Transactions] changes [] needs [Describe TransactionalId] since TRANSACTIONS
+            reads [Topics, Transactions] changes [] needs [Describe TransactionalId]
             response Description
         }
         DescribeUserScramCredentials: scram_credentials::handle_describe {
@@ -136,7 +135,7 @@ macro_rules! with_apis {
         }
         EndTxn: end_txn::handle {
             reads [Topics, Records, Groups, Transactions] changes [Transactions]
-            needs [Write TransactionalId] since TRANSACTIONS response Small
+            needs [Write TransactionalId] response Small
         }
         Fetch: fetch::handle {
             reads [Topics, Records] changes [] needs [Read Topic]
@@ -171,7 +170,7 @@ macro_rules! with_apis {
             reads [] changes [Groups] needs [Read Group] response Small
         }
         ListArchivedTopics: list_archived_topics::handle {
-            reads [Topics] changes [] needs [Alter Cluster] since ARCHIVE response Listing
+            reads [Topics] changes [] needs [Alter Cluster] response Listing
         }
         ListConfigResources: list_config_resources::handle {
             reads [Topics] changes [] needs [DescribeConfigs Cluster]
@@ -189,7 +188,7 @@ macro_rules! with_apis {
             denied AtAdmission list_partition_reassignments::ListPartitionReassignmentsResponse
         }
         ListTransactions: list_transactions::handle {
-            reads [Topics, Transactions] changes [] needs [Describe TransactionalId] since TRANSACTIONS
+            reads [Topics, Transactions] changes [] needs [Describe TransactionalId]
             response Listing
         }
         Metadata: metadata::handle {
@@ -215,7 +214,7 @@ macro_rules! with_apis {
             response Small
         }
         PurgeBucket: archive::purge_bucket {
-            reads [Topics] changes [Topics] needs [Alter Cluster] since ARCHIVE
+            reads [Topics] changes [Topics] needs [Alter Cluster]
         }
         SaslAuthenticate: sasl::handle_authenticate {
             reads [] changes [] needs [] response Small
@@ -224,31 +223,31 @@ macro_rules! with_apis {
             reads [] changes [] needs [] response Small
         }
         ShareAcknowledge: share_fetch::handle_acknowledge {
-            reads [Topics] changes [] needs [Read Group, Read Topic] since QUEUES response Small
+            reads [Topics] changes [] needs [Read Group, Read Topic] response Small
         }
         ShareFetch: share_fetch::handle {
-            reads [Topics] changes [] needs [Read Group, Read Topic] since QUEUES
+            reads [Topics] changes [] needs [Read Group, Read Topic]
         }
         ShareGroupDescribe: share_group_describe::handle {
-            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] since QUEUES
+            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic]
             response Description
         }
         ShareGroupHeartbeat: share_group_heartbeat::handle {
-            reads [] changes [] needs [Read Group, Describe Topic] since QUEUES response Small
+            reads [] changes [] needs [Read Group, Describe Topic] response Small
         }
         StreamsGroupDescribe: streams_group_describe::handle {
-            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic] since QUEUES
+            reads [Topics, Groups] changes [] needs [Describe Group, Describe Topic]
             response Description
         }
         StreamsGroupHeartbeat: streams_group_heartbeat::handle {
-            reads [] changes [] needs [Read Group, Describe Topic] since QUEUES response Small
+            reads [] changes [] needs [Read Group, Describe Topic] response Small
         }
         SyncGroup: sync_group::handle {
             reads [] changes [] needs [Read Group]
         }
         TxnOffsetCommit: txn_offset_commit::handle {
             reads [Topics, Transactions] changes [Groups]
-            needs [Write TransactionalId, Read Group, Read Topic] since TRANSACTIONS response Small
+            needs [Write TransactionalId, Read Group, Read Topic] response Small
         }
         UnregisterBroker: unregister_broker::handle {
             reads [Topics] changes [Topics] needs [Alter Cluster]
@@ -260,7 +259,6 @@ macro_rules! with_apis {
         }
         WriteTxnMarkers: write_txn_markers::handle {
             reads [Topics, Records] changes [Records] needs [Alter Cluster] or [ClusterAction Cluster]
-            since TRANSACTIONS
         }
     } };
 }
@@ -277,8 +275,6 @@ pub(crate) struct Api {
     pub needs: &'static [(ResourceType, Operation)],
     /// An operation on the cluster that Kafka accepts in place of `needs`.
     pub or_on_cluster: Option<Operation>,
-    /// The first cluster version that offers the API, unless all do.
-    pub since: Option<u16>,
     /// `None` if the response has no error code for a whole request. The handler then denies each entry.
     pub denial: Option<Denial>,
     /// `None` if the response is made at once, repeats the request, or has a limit of its own.
@@ -323,7 +319,7 @@ macro_rules! optional {
 macro_rules! define_rules {
     ($($key:ident: $_handler:path {
         reads [$($read:ident),*] changes [$($changed:ident)?] needs [$($operation:ident $resource:ident),*]
-        $(or [$alternative:ident Cluster])? $(since $version:ident)?
+        $(or [$alternative:ident Cluster])?
         $(denied $check:ident $module:ident::$response:ident)? $(response $size:ident)?
     })*) => {
         impl Api {
@@ -336,7 +332,6 @@ macro_rules! define_rules {
                         changes: optional!($(State::$changed)?),
                         needs: &[$((ResourceType::$resource, Operation::$operation)),*],
                         or_on_cluster: optional!($(Operation::$alternative)?),
-                        since: optional!($(version::$version)?),
                         response: optional!($(ResponseSize::$size)?),
                         denial: optional!($(Denial {
                             check: Check::$check,

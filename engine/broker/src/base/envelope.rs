@@ -1,4 +1,4 @@
-//! A call to the leader of a partition, on any node, or its reply. Earlier releases read and write these
+//! A call to the leader of a partition, on any node, or its reply. The last release reads and writes these
 //! bytes too.
 
 use highwater_base::transaction::Outcome;

@@ -69,10 +69,6 @@ pub enum Message {
     ChangeAfter(Box<(Request, Change)>),
     /// A call to the leader of a partition or its reply, with the node that sent it.
     Call(NodeId, Box<Envelope>),
-    /// To core 0: see [`crate::core::format`].
-    RaiseFormat(u32),
-    /// From core 0: the new format, unless that has failed.
-    FormatRaised(Option<u32>),
     /// These partitions of the sending core could not be recovered.
     Offline(Arc<Vec<(TopicId, u32)>>),
     /// State that travels with a connection.

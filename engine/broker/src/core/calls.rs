@@ -1,7 +1,7 @@
 //! The calls between the brokers of two nodes: their kinds, their bodies and their bytes.
 //!
-//! A call may be lost, so its sender decides whether and when to repeat it. Earlier releases read and write
-//! these bytes too.
+//! A call may be lost, so its sender decides whether and when to repeat it. The last release reads and
+//! writes these bytes too.
 
 #[cfg(test)]
 mod tests;
@@ -32,7 +32,6 @@ pub enum NodeCall<'a> {
     Leader(Envelope),
     /// A part of a document between two consoles.
     Console(Vec<u8>),
-    /// Since cluster version 6.
     Checkpoint(checkpoint::Envelope),
 }
 

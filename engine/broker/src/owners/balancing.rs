@@ -29,7 +29,6 @@ use highwater_balancer::{
 };
 use highwater_base::{NodeId, Now, PartitionIndex, TopicId};
 use highwater_consensus::{Incarnation, Partition};
-use highwater_membership::version::BALANCER;
 use highwater_meta::change::LoadReport;
 use highwater_meta::config::balancer::NodeMode;
 use highwater_meta::{Image, MetadataRecord, internal_topics};
@@ -104,11 +103,9 @@ pub(crate) struct Balancing {
     pub step_at_ns: u64,
 }
 
-/// Whether this core is the active controller of a cluster whose nodes all know the balancer's records.
+/// Whether this core is the active controller of a cluster.
 pub(crate) fn is_active(core: &Core) -> bool {
-    core.control().is_some_and(|it| it.is_controller())
-        && core.image.cluster.version() >= BALANCER
-        && core.stop.is_active()
+    core.control().is_some_and(|it| it.is_controller()) && core.stop.is_active()
 }
 
 /// The setting, or else the default of a new cluster.

@@ -110,11 +110,7 @@ fn perform(
     (to, leader_epoch): (Address, i32),
     call: LeaderCall,
 ) -> Result<(), ErrorCode> {
-    let Some(Owner::Here(log)) = cx
-        .core
-        .owner_of(to.0, to.1)
-        .filter(|_| cx.core.has_transactions())
-    else {
+    let Some(Owner::Here(log)) = cx.core.owner_of(to.0, to.1) else {
         return Err(ErrorCode::NotLeaderOrFollower);
     };
     cx.core.check_leads(log)?;

@@ -60,9 +60,6 @@ impl Inbox {
     }
 }
 
-/// Nodes understand calls since the cluster version that has transactions.
 pub(crate) fn relay_to(core: &mut Core, node: NodeId, bytes: &[u8]) -> bool {
-    core.stop.is_active()
-        && core.has_transactions()
-        && NodeCall::Console(bytes.to_vec()).send(core, node)
+    core.stop.is_active() && NodeCall::Console(bytes.to_vec()).send(core, node)
 }

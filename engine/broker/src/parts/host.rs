@@ -89,10 +89,6 @@ pub trait Coordinator: Sized + 'static {
     }
     /// Performs an [`Output::Order`].
     fn perform(host: &mut Host<Self>, cx: &mut HostContext<'_>, order: Self::Order);
-    /// The [`crate::core::format`] that the records of a request need.
-    fn needed_format(_request: &Self::Request) -> u32 {
-        0
-    }
     /// Whether a partition lacks records that its state depends on.
     fn has_lost_records(&self, partition: u32) -> bool;
     /// Logs a warning if one is due about its limits. It follows each [`Input::Tick`].
@@ -183,7 +179,6 @@ pub enum Event<'a> {
     Changed(&'static InternalTopic, &'a ChangeOutcome),
     /// The client of this request has disconnected.
     Disconnected(&'static InternalTopic, Key),
-    FormatRaised(bool),
     Verified(LogId, ProducerEpoch, Result<(), ErrorCode>),
 }
 
@@ -213,9 +208,8 @@ pub struct Host<C: Coordinator> {
     /// The partitions that this core leads.
     logs: BTreeMap<u32, PendingWrites>,
     loads: Loads,
-    /// Requests that wait for a verification, with their logs, and for the format. Connections bound them.
+    /// Requests that wait for a verification, with their logs. Connections bound them.
     unverified: Vec<(LogId, Ticket, C::Request)>,
-    unformatted: Vec<(Ticket, C::Request)>,
     unconfirmed: BTreeMap<u32, read_index::Waiting<C::Request>>,
     /// Operators' requests to accept a loss, by partition.
     accepting: Vec<(u32, ReplyTo)>,
@@ -235,7 +229,6 @@ impl<C: Coordinator> Host<C> {
             logs: BTreeMap::new(),
             loads: Loads::default(),
             unverified: Vec::new(),
-            unformatted: Vec::new(),
             unconfirmed: BTreeMap::new(),
             accepting: Vec::new(),
         }
@@ -290,7 +283,6 @@ impl<C: Coordinator> Host<C> {
                 self.input(cx, Input::Changed(outcome))
             }
             Event::Disconnected(topic, key) if topic == C::TOPIC => self.disconnected(cx, key),
-            Event::FormatRaised(is_raised) => self.format_raised(cx, is_raised),
             Event::Verified(log, producer, verdict) => self.verified(cx, (log, producer), verdict),
             Event::Flush
             | Event::Confirm

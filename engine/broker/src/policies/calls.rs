@@ -247,7 +247,7 @@ impl Calls {
             .entry(ticket)
             .and_modify(|it| it.sent_to = leader);
         let due_ns = match self.outstanding[&ticket].purpose {
-            // An earlier release logs each inquiry and never replies.
+            // The leader repeats an inquiry by itself, so this one only expires.
             Purpose::Inquire { until_ns, .. } => until_ns,
             Purpose::Verify { .. } | Purpose::Queue { .. } | Purpose::Mark { .. } => {
                 now.plus_ms(SILENCE_MS)

@@ -8,7 +8,6 @@ use highwater_compaction::{
     Cleaner, CleanerConfig, Follower, Host, Obstacle, Report, Request, Settings, Status,
 };
 use highwater_membership::Cluster;
-use highwater_membership::version::COMPACTION;
 use highwater_meta::config::topic::keys;
 use highwater_meta::config::{NodeConfig, TopicConfig};
 use highwater_ops::figures::compaction::{CleanerFigures, CompactionFigures};
@@ -73,7 +72,6 @@ struct Replicas<'a> {
 impl Host for Replicas<'_> {
     fn cleans(&self, log: LogId) -> bool {
         self.logs[log].leadership == Leadership::Leads
-            && (self.replicator.is_none() || self.cluster.version() >= COMPACTION)
     }
 
     fn is_being_copied(&self, log: LogId) -> bool {

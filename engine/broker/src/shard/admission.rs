@@ -13,7 +13,6 @@ use highwater_wire::{ApiKey, DecodeError, text};
 use crate::base::apis::{Api, ResponseSize};
 use crate::base::message::Message;
 use crate::base::request::{Admission, Arrived, Request};
-use crate::core::Core;
 use crate::parts::context::Context;
 use crate::shard::handlers::denial::is_denied;
 use crate::shard::handlers::handler_of;
@@ -21,13 +20,6 @@ use crate::shard::{Owners, Shard};
 
 /// About 2,000 partitions. Wider fetches take a slice each, so that their times do not add up in one turn.
 const URGENT_FETCH_BYTES_MAX: usize = 64 << 10;
-
-/// Some APIs need a cluster version.
-pub(crate) fn is_offered(core: &Core, api: ApiKey) -> bool {
-    Api::of(api)
-        .since
-        .is_none_or(|version| core.cluster_version() >= version)
-}
 
 /// See [`ResponseSize::Small`]. Only a produce may be large itself: its batches have their own limit.
 pub(crate) fn has_small_response(frame: &[u8]) -> bool {
@@ -70,7 +62,7 @@ impl Shard {
     ) -> Result<Admission, CloseReason> {
         let bytes = frame.bytes();
         let (core, quotas) = (&mut self.core, &mut self.policies.quotas);
-        let (parsed, has_quotas) = (parse_header(core, bytes), core.has_quotas());
+        let (parsed, has_quotas) = (parse_header(bytes), core.has_quotas());
         let sizes = &core.connections.response_sizes;
         let held_bytes = parsed
             .as_ref()
@@ -148,13 +140,10 @@ fn request_of(
 
 /// The header, its API, and where the body begins.
 #[inline]
-fn parse_header<'a>(
-    core: &Core,
-    bytes: &'a [u8],
-) -> Result<(RequestHeader<'a>, ApiKey, usize), CloseReason> {
+fn parse_header(bytes: &[u8]) -> Result<(RequestHeader<'_>, ApiKey, usize), CloseReason> {
     let (header, body_at) = RequestHeader::parse(bytes)
         .map_err(|error| CloseReason::new(format!("request header: {error}")))?;
-    let Some(api_key) = ApiKey::from_code(header.api_key).filter(|it| is_offered(core, *it)) else {
+    let Some(api_key) = ApiKey::from_code(header.api_key) else {
         return Err(CloseReason::new(format!(
             "api key {} is not offered here; ApiVersions lists those that are",
             header.api_key

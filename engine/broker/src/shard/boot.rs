@@ -6,6 +6,7 @@
 
 mod advice;
 mod doubts;
+mod format;
 mod metadata_copy;
 pub(crate) mod partitions;
 pub(crate) mod rebuild;
@@ -30,7 +31,6 @@ use highwater_replication::Replicator;
 use highwater_store::segment::SegmentHeaderError;
 use highwater_store::{
     Barrier, LedgerImage, LogId, PartitionKey, PartitionSpec, Quorum, RecoverError, Store,
-    Superblock,
 };
 use set_aside::{Tombstones, report_moved};
 
@@ -300,8 +300,8 @@ pub fn recover_shard(
         group_id_seed: facts.seeds[1],
         compaction_seed: facts.seeds[2] ^ u64::from(core.0),
     });
-    facts.note_last_run(&mut shard, boot, &metadata.restored)?;
-    Ok(shard)
+    format::admit_last_release(&mut shard, &known);
+    facts.note_last_run(shard, boot, &metadata.restored)
 }
 
 /// The records of the metadata log. In a cluster, those after its committed end may be truncated later.
@@ -324,12 +324,13 @@ impl BootFacts<'_> {
     /// Tells a new shard what it cannot trust after the last run, or in the `restored` topics.
     fn note_last_run(
         &self,
-        shard: &mut Shard,
+        mut shard: Shard,
         boot: &mut dyn BootDisk,
         restored: &[TopicId],
-    ) -> Result<(), String> {
+    ) -> Result<Shard, String> {
         crate::owners::tiering::defer_writes(&mut shard.core, self.now, self.ledgers);
-        restored_ends::recover(&shard.core, &mut shard.policies.guards, boot, restored)
+        restored_ends::recover(&shard.core, &mut shard.policies.guards, boot, restored)?;
+        Ok(shard)
     }
 
     /// Core 0's part: the metadata log, folded into the image, and what follows from it for data that no
@@ -380,10 +381,7 @@ impl BootFacts<'_> {
             self.set_aside((image, &tombstones), store, boot, None);
             set_aside::note_lost_topics(image, boot, &mut node.controller);
         }
-        if let version @ 1.. = crate::core::format::needed_in(image) {
-            Superblock::raise_format(boot, version)
-                .map_err(|error| format!("superblock: {error}"))?;
-        }
+        node.log.has_older_format = format::raise(boot, self.cluster.is_some(), image)?;
         Ok(RecoveredMetadata {
             node,
             start,

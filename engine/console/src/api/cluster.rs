@@ -42,9 +42,9 @@ pub(crate) struct Status {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Health {
-    /// The faults as words after the node's name, which is all that earlier releases send and read.
+    /// The faults as words after the node's name. Release 0.4.0 requires the field.
     problems: Vec<String>,
-    #[serde(default)]
+    /// `None` until the node has examined itself; `problems` then says so.
     conditions: Option<Vec<Condition>>,
     version: Option<String>,
     disk_bytes: Option<u64>,
@@ -91,7 +91,7 @@ fn overview(nodes: &Nodes, layout: &Layout) -> Overview {
 fn verdict_of(reports: &Gathered<Status>) -> Verdict {
     let mut verdict = Verdict::default();
     for (node, Status { health, .. }) in &reports.results {
-        let of_earlier_release = health.problems.iter().map(|words| {
+        let of_words = health.problems.iter().map(|words| {
             Condition::new(
                 "node-problem",
                 Severity::Warning,
@@ -100,10 +100,7 @@ fn verdict_of(reports: &Gathered<Status>) -> Verdict {
             )
         });
         let conditions = health.conditions.clone();
-        verdict.add_node(
-            *node,
-            conditions.unwrap_or_else(|| of_earlier_release.collect()),
-        );
+        verdict.add_node(*node, conditions.unwrap_or_else(|| of_words.collect()));
     }
     verdict
 }
@@ -225,7 +222,7 @@ pub(super) async fn history(caller: &Caller, it: &Arguments) -> Outcome {
         .map(|(node, samples)| (*node, samples.first().map(|it| it.0)));
     let known_from = firsts.collect();
     let wanted = GetCopies { after, known_from };
-    // Nodes of earlier releases have no copies, which is worth no warning.
+    // The first question has already warned of the nodes that do not respond.
     let copies = caller.on_all(&|_| wanted.clone()).await?;
     let nodes = crate::history::with_copies(found.results, copies.results.into_values().flatten());
     let members = Vec::from_iter(caller.console.nodes().await?.all.iter().map(|it| it.id));

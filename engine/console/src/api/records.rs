@@ -63,8 +63,7 @@ pub(crate) struct Produce {
     headers: Vec<(String, String)>,
 }
 
-/// [`Produce`] with its key and value in base64. A node of an earlier release rejects this task, whereas it
-/// would ignore new fields, and store a tombstone.
+/// [`Produce`] with its key and value in base64.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ProduceBytes(Produce);
 

@@ -89,7 +89,7 @@ pub(super) async fn partitions(caller: &Caller, it: &Arguments) -> Outcome {
         it.page(partitions.iter().enumerate())?,
         it.int("skip", Some(0))?,
     );
-    // Nodes of earlier releases cut each range at this length.
+    // `replicas_here` cuts each range at this length.
     let ranges = || {
         (0..page.len())
             .step_by(PARTITIONS_PER_QUESTION)

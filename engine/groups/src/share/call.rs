@@ -30,7 +30,7 @@ pub enum QueueCall {
     End,
     /// A batch of dead letters. The reply comes when it is committed.
     Append(Vec<u8>),
-    /// To the coordinator. Earlier releases reject this call and the next, as they do a save with removals.
+    /// To the coordinator.
     Permit {
         group: Arc<str>,
         request: PermitRequest,

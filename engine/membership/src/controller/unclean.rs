@@ -12,7 +12,6 @@ use highwater_consensus::{Assignment, Partition};
 use super::Controller;
 use crate::cluster::Cluster;
 use crate::election::Election;
-use crate::version;
 
 /// A partition that has had no leader for so long is deadlocked. A node restarts in less.
 const DEADLOCKED_AFTER_NS: u64 = 10_000_000_000;
@@ -26,8 +25,6 @@ pub enum Recovery {
     NotNeeded,
     /// No node that has the partition, or is to have it, is there.
     NoReplica,
-    /// The cluster's version knows no such election.
-    NotFinalized,
 }
 
 fn is_deadlocked(now_ns: u64, election: &Election) -> bool {
@@ -36,15 +33,9 @@ fn is_deadlocked(now_ns: u64, election: &Election) -> bool {
 }
 
 /// Whether an election may end with a leader that lacks committed records.
-pub(super) fn is_allowed(
-    now_ns: u64,
-    cluster: &Cluster,
-    assignment: &Assignment,
-    election: &Election,
-) -> bool {
+pub(super) fn is_allowed(now_ns: u64, assignment: &Assignment, election: &Election) -> bool {
     let by_topic = assignment.target.allows_unclean || mutant("C11");
-    let is_accepted = election.may_be_unclean || by_topic && is_deadlocked(now_ns, election);
-    is_accepted && cluster.version() >= version::UNCLEAN_ELECTIONS
+    election.may_be_unclean || by_topic && is_deadlocked(now_ns, election)
 }
 
 impl Controller {
@@ -55,9 +46,6 @@ impl Controller {
         let Some((election, assignment)) = election.zip(cluster.partition(partition)) else {
             return Recovery::NotNeeded;
         };
-        if cluster.version() < version::UNCLEAN_ELECTIONS {
-            return Recovery::NotFinalized;
-        }
         if !assignment
             .replicas()
             .any(|node| self.leases.is_valid(node, now_ns))

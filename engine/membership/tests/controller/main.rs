@@ -9,7 +9,7 @@ use highwater_base::{DiskId, Epoch, NodeId, Offset, PartitionIndex, Position, To
 use highwater_consensus::{Fenced, Incarnation, Partition, Proposal, Quorum};
 use highwater_membership::{
     Cluster, Controller, ElectionInDoubt, Fence, Member, MemberState, Order, Output, Record,
-    Recovery, Registration, Rejection, Report, Timing, version,
+    Recovery, Registration, Rejection, Report, Timing,
 };
 
 const LEASE_NS: u64 = 600_000_000;
@@ -560,20 +560,12 @@ impl Nodes {
         self.controller
             .recover(self.now_ns, &self.cluster, partition(index))
     }
-
-    fn finalize(&mut self) {
-        self.apply(&Record::Finalize {
-            version: version::NEWEST,
-        });
-    }
 }
 
 #[test]
 fn one_of_three_leads_only_where_an_operator_accepts_the_loss() {
     let mut nodes = Nodes::new();
     nodes.pass_seconds(1, &[2]);
-    assert_eq!(nodes.recover(0), Recovery::NotFinalized);
-    nodes.finalize();
     nodes.cluster.configure(partition(1).0, 1..2, 2, true);
     nodes.pass_seconds(8, &[2]);
     assert_eq!(nodes.led(), [10, 10, 10], "they may be back soon");
@@ -595,7 +587,6 @@ fn one_of_three_leads_only_where_an_operator_accepts_the_loss() {
 #[test]
 fn an_election_that_can_be_clean_is_so_whatever_an_operator_accepts() {
     let mut nodes = Nodes::new();
-    nodes.finalize();
     nodes.pass_seconds(1, &[2]);
     nodes.beat(1, true);
     assert_eq!(nodes.recover(0), Recovery::Begun);
@@ -633,7 +624,6 @@ fn the_last_voter_ends_the_wait_for_a_tail_in_doubt_at_once() {
 #[test]
 fn an_operator_ends_the_wait_for_a_tail_in_doubt_without_an_unclean_election() {
     let mut nodes = Nodes::new();
-    nodes.finalize();
     nodes.crashed.push(1);
     nodes.pass_seconds(1, &[1, 2]);
     assert_eq!(nodes.recover(0), Recovery::Begun);

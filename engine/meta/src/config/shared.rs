@@ -4,8 +4,6 @@
 //! its own broker layer. A node's value is its run-time setting if it has one, else the published one.
 //! Every node then uses the safest value of all registered nodes. So a mistake on one node deletes
 //! nothing, and a rolling restart shortens a retention only when the last node has the new value.
-//!
-//! Earlier releases keep and ignore an unknown key of a layer, so publishing needs no cluster version.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,8 +23,6 @@ use crate::change::{Change, ConfigChange, ConfigOperation, ConfigTarget};
 pub const PUBLISHED: &str = "highwater.published.settings";
 /// Longest value of [`PUBLISHED`].
 pub const PUBLISHED_BYTES_MAX: usize = 4096;
-/// From this cluster version on, every node runs a release that publishes.
-const ALL_PUBLISH_VERSION: u16 = 4;
 /// Published beside the settings, because only core 0 knows the metadata voters.
 const METADATA_VOTERS: &str = "metadata.voters";
 /// Published too, because a registration has room only for an IP address.
@@ -199,12 +195,8 @@ impl SharedSettings {
                 Some((*node, value.or_else(|| published(dynamic, *node, key))?))
             };
             let mut values: Vec<(NodeId, &str)> = others.iter().filter_map(of_other).collect();
-            let assumed = match values.is_empty() && !others.is_empty() {
-                false => None,
-                // A node of an earlier release never publishes; waiting for it would fill the disks.
-                true if cluster.version() < ALL_PUBLISH_VERSION => Some(at_start),
-                true => while_unknown.filter(|_| !mutant("B45")),
-            };
+            let is_unknown = values.is_empty() && !others.is_empty();
+            let assumed = while_unknown.filter(|_| is_unknown && !mutant("B45"));
             values.push((self.node, own));
             values.sort();
             let candidates = values.iter().map(|(_, value)| *value).chain(assumed);

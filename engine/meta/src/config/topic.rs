@@ -18,7 +18,7 @@ use highwater_wire::compression::Codec;
 use highwater_wire::writer::STRING_BYTES_MAX;
 
 pub use self::keys::KEYS;
-pub use self::retention::{RETENTION_FLOOR, Tightening, protects_records};
+pub use self::retention::{RETENTION_FLOOR, Tightening};
 
 /// Kafka's type numbers in DescribeConfigs answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,20 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, NodeId};
-use highwater_membership::version::{
-    ARCHIVE, BALANCER, COMPACTION, HEALING, QUEUES, REDELIVERY_DELAYS, SECURITY, TIERING,
-    TRANSACTIONS,
-};
 use highwater_security::authorizer::{MODE_KEY, Mode};
-use highwater_wire::{BALANCER_MODE, NODE_MODE};
+use highwater_wire::NODE_MODE;
 
 use super::{
     ChangeError, ChangeOutcome, Changed, ConfigChange, ConfigOperation, ConfigTarget,
     check_not_internal, known_topic, refuse, repeated,
 };
-use crate::config::balancer::{HEALING_DELAY, HEALING_MODE};
 use crate::config::broker::{self, BrokerConfigError, Layer, Setting};
 use crate::config::group;
 use crate::config::shared::{PUBLISHED, PUBLISHED_BYTES_MAX};
@@ -67,7 +61,6 @@ fn check_changed_configs(
             return refuse(ErrorCode::InvalidConfig, error.to_string());
         }
         let value = topic::find(name).map_or_else(String::new, |key| parsed.value(key));
-        check_version(name, &value, image)?;
         overrides.retain(|(known, _)| known != name);
         overrides.push((name.clone(), value));
     }
@@ -78,34 +71,6 @@ fn check_changed_configs(
     }
     overrides.sort();
     Ok(overrides)
-}
-
-/// Every node of a cluster must know a feature before a setting may ask for it.
-pub(super) fn check_version(name: &str, value: &str, image: &Image) -> Result<(), ChangeError> {
-    let (is_cluster, version) = (
-        image.cluster.nodes().next().is_some(),
-        image.cluster.version(),
-    );
-    let needed = match name {
-        BALANCER_MODE | NODE_MODE => BALANCER,
-        HEALING_MODE | HEALING_DELAY | topic::LEADER_RACKS_NAME => HEALING,
-        MODE_KEY => SECURITY,
-        _ if topic::protects_records(name, value) && !mutant("O66") => ARCHIVE,
-        ENABLE if value == "true" => TIERING,
-        _ if name.contains("share.redelivery.") => REDELIVERY_DELAYS,
-        _ if name.starts_with("consumer.") => TRANSACTIONS,
-        _ if group::KEYS.iter().any(|it| it.name == name) => QUEUES,
-        _ if name.ends_with("cleanup.policy") && value.contains("compact") => COMPACTION,
-        _ => 0,
-    };
-    if is_cluster && version < needed {
-        let message = format!(
-            "{name} is {value:?}, which needs cluster version {needed}, but this cluster has \
-             {version}; update all nodes and run `highwater cluster upgrade`"
-        );
-        return refuse(ErrorCode::InvalidConfig, message);
-    }
-    Ok(())
 }
 
 /// Who asks for a change of settings.
@@ -240,7 +205,6 @@ fn configure_group(
     change: &ConfigChange,
     image: &Image,
 ) -> Result<MetadataRecord, ChangeError> {
-    check_version("consumer.*", "changed", image)?;
     let current = image.group_settings.of(name);
     if name.is_empty() {
         return refuse(
@@ -274,7 +238,6 @@ fn configure_group(
         if current.iter().any(|(key, old)| key == name && old == value) {
             continue;
         }
-        check_version(name, value, image)?;
         *value = find(name)?.parse(value, image).or_else(|allowed| {
             refuse(
                 ErrorCode::InvalidConfig,
@@ -390,7 +353,6 @@ fn check_broker_value(
     }
     match broker::find_dynamic(name).and_then(|key| key.parse(value)) {
         Ok(value) => {
-            check_version(name, &value, image)?;
             if name == MODE_KEY && Mode::named(&value) == Mode::Enforce {
                 super::security::check_enforceable(image)?;
             }

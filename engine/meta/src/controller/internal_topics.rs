@@ -47,7 +47,7 @@ impl Controller {
             assignments: Vec::new(),
             overrides: &config,
         };
-        self.place(image, &wanted, image.cluster.core_loads().as_mut(), records)?;
+        self.place(image, &wanted, &mut image.cluster.core_loads(), records)?;
         records.push(MetadataRecord::Topic {
             topic_id: topic_id.0,
             name: name.to_string(),

@@ -51,13 +51,13 @@ pub(super) fn adopt(
     match known {
         // Release 0.3.0 may have begun this rewind, without keeping the retention.
         Some(known) if known.phase == Phase::Rewinding => {
-            records.extend(local_settings::keep_retention(topic, image)?);
+            records.extend(local_settings::keep_retention(topic));
         }
         None if topic.id.0 == link.id => {
             check_running(mirror)
                 .and(check_not_internal(&link.topic))
                 .and(check_unmirrored(topic))?;
-            records.extend(local_settings::keep_retention(topic, image)?);
+            records.extend(local_settings::keep_retention(topic));
             let link = Link {
                 mirror: mirror.name.clone(),
                 phase: Phase::Rewinding,

@@ -7,7 +7,6 @@ use std::ops::Range;
 use highwater_base::limits::PARTITIONS_PER_TOPIC_MAX;
 use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, NodeId, PartitionIndex, TopicId};
-use highwater_membership::version::BALANCER;
 use highwater_membership::{CoreLoads, place, prefer_racks};
 
 use super::{ChangeError, Controller, NewTopic, refuse};
@@ -250,7 +249,7 @@ impl Controller {
         &self,
         image: &Image,
         wanted: &Wanted<'_>,
-        loads: Option<&mut CoreLoads>,
+        loads: &mut CoreLoads,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<u16, ChangeError> {
         if !self.config.is_cluster {
@@ -275,9 +274,7 @@ impl Controller {
         for (placed, brokers) in placed.iter_mut().zip(&wanted.assignments) {
             placed.replicas = brokers.iter().copied().map(NodeId).collect();
         }
-        if let Some(loads) = loads {
-            loads.spread(&mut placed);
-        }
+        loads.spread(&mut placed);
         let factor = placed.first().map_or(factor, |it| it.replicas.len());
 
         let firsts = wanted.partitions.clone().step_by(PARTITIONS_PER_RECORD);
@@ -293,12 +290,10 @@ impl Controller {
                 partitions: partitions.collect(),
             });
         }
-        if image.cluster.version() >= BALANCER {
-            let by_hand = wanted.partitions.clone().take(wanted.assignments.len());
-            let by_hand = by_hand.map(|it| (wanted.topic_id, PartitionIndex(it as i32)));
-            records
-                .extend(by_hand.map(|it| MetadataRecord::placement_note(it, [true, false], &[])));
-        }
+
+        let by_hand = wanted.partitions.clone().take(wanted.assignments.len());
+        let by_hand = by_hand.map(|it| (wanted.topic_id, PartitionIndex(it as i32)));
+        records.extend(by_hand.map(|it| MetadataRecord::placement_note(it, [true, false], &[])));
         Ok(factor as u16)
     }
 }

@@ -4,7 +4,6 @@
 
 use highwater_base::{ErrorCode, NodeId};
 use highwater_consensus::{Assignment, Partition};
-use highwater_membership::version::BALANCER;
 
 use super::{ChangeError, Changed, Controller, ControllerConfig, Deletion, known_topic, refuse};
 use crate::change::{Pinning, Reassignment};
@@ -61,9 +60,8 @@ impl Controller {
                 ),
             );
         }
-        if image.cluster.version() >= BALANCER {
-            records.extend(take_over(topic.partition(number), assignment, wanted));
-        }
+
+        records.extend(take_over(topic.partition(number), assignment, wanted));
         if !brokers
             .iter()
             .copied()

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use highwater_base::{BatchHeader, ErrorCode, TopicId};
 
-use super::configure::check_version;
 use super::tiers::check_bucket;
 use super::{Controller, known_topic, refuse};
 use crate::change::{ChangeError, Changed, NewTopic, RestoreStep, RestoredTopic};
@@ -44,7 +43,6 @@ impl Controller {
         image: &Image,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<Changed, ChangeError> {
-        image.check_can_restore()?;
         let tiers = &image.tiers;
         match *step {
             RestoreStep::Begin {
@@ -187,9 +185,7 @@ impl Controller {
         // The command has named the settings that are invalid by themselves.
         let valid = BTreeMap::from_iter(wanted.configs.drain(..).filter_map(|(name, value)| {
             let value = topic::find(&name)?.parse(&name, &value?).ok()?;
-            check_version(&name, &value, image)
-                .ok()
-                .and(Some((name, value)))
+            Some((name, value))
         }));
         if valid.get(ENABLE).is_some_and(|it| it == "true") {
             check_bucket(image)?;
@@ -215,11 +211,6 @@ impl Controller {
 }
 
 impl Image {
-    /// Checks that every node knows the steps of a restore.
-    pub fn check_can_restore(&self) -> Result<(), ChangeError> {
-        check_version(ENABLE, "true", self)
-    }
-
     /// Checks that the cluster is empty, or has begun to restore a bucket.
     pub fn check_can_take_over(&self) -> Result<(), ChangeError> {
         check_bucket(self)?;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use highwater_base::{ErrorCode, NodeId};
-use highwater_membership::version::SECURITY;
 use highwater_security::acl::{Acl, AclFilter};
 use highwater_security::authorizer::MODE_KEY;
 use highwater_security::groups::Membership;
@@ -45,7 +44,6 @@ pub(super) fn decide(
     image: &Image,
     records: &mut Vec<MetadataRecord>,
 ) -> ChangeOutcome {
-    let is_too_old = image.cluster.nodes().next().is_some() && image.cluster.version() < SECURITY;
     let mut batch = Batch {
         known: &image.security,
         records,
@@ -56,13 +54,6 @@ pub(super) fn decide(
         .iter()
         .map(|entry| match entry {
             SecurityChange::Invalid(error) => Err(error.clone()),
-            _ if is_too_old => refuse(
-                ErrorCode::UnsupportedVersion,
-                format!(
-                    "users, ACLs and quotas need cluster version {SECURITY}; \
-                     update all nodes and run `highwater cluster upgrade`"
-                ),
-            ),
             SecurityChange::Membership {
                 membership,
                 is_present,

@@ -2,7 +2,6 @@
 
 use highwater_base::ErrorCode;
 
-use super::configure::check_version;
 use super::refuse;
 use crate::change::ChangeError;
 use crate::config::topic::keys;
@@ -14,7 +13,6 @@ const RETIRED_MAX: usize = 100_000;
 
 /// Checks that the cluster can begin to use its bucket.
 pub(super) fn check_bucket(image: &Image) -> Result<(), ChangeError> {
-    check_version(ENABLE, "true", image)?;
     if !image.tiers.has_bucket {
         return refuse(
             ErrorCode::InvalidConfig,

@@ -116,7 +116,7 @@ impl Image {
         if let Some(Change::Removed(node)) = change {
             self.admitted.remove(&node.0);
         }
-        if let Some(Change::Registered(_) | Change::Removed(_) | Change::Finalized) = change {
+        if let Some(Change::Registered(_) | Change::Removed(_)) = change {
             self.resolve_shared_settings();
         }
         if let (Record::ElectUncleanly { partition, end, .. }, Some(_)) = (&record, change)

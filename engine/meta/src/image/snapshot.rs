@@ -95,7 +95,7 @@ impl Image {
         records.push(MetadataRecord::SnapshotBegin);
         let version = self.cluster.version();
         records.extend(
-            (version > version::OLDEST).then_some(MetadataRecord::VersionFinalized { version }),
+            (version > version::UNNAMED).then_some(MetadataRecord::VersionFinalized { version }),
         );
         records.extend(self.delegations.records());
     }

@@ -75,6 +75,6 @@ pub struct QueueFigures {
     pub in_flight: i64,
     pub redeliveries: i64,
     pub archived: i64,
-    /// By retention or a deletion. A node of an earlier release does not say.
-    pub removed: Option<i64>,
+    /// By retention or a deletion.
+    pub removed: i64,
 }

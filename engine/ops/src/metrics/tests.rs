@@ -77,7 +77,7 @@ fn exposed() -> String {
             in_flight: 2,
             redeliveries: 3,
             archived: 1,
-            removed: Some(4),
+            removed: 4,
         }),
         is_uncertain: false,
     };

@@ -5,7 +5,10 @@
 //! start, and then the process asks. One that is refused has kept nothing, so the next one is refused, too.
 //!
 //! A copy that was made while the last process ran has the same number, and is not found.
+//!
+//! A process also waits until the metadata has a version that this release serves with (see `upgrade`).
 
+use highwater_base::mutants::mutant;
 use highwater_base::{Now, Offset};
 use highwater_consensus::QuorumState;
 use highwater_membership::{Cluster, version};
@@ -82,8 +85,11 @@ impl ControlPlane {
             }
             joining.is_latest = true;
         }
-        let is_to_keep = joining.kept.is_some() || cluster.version() >= version::LAST_START;
-        if !is_to_keep || joining.kept == Some(starts) {
+
+        if cluster.version() < version::OLDEST && !mutant("C53") {
+            return;
+        }
+        if joining.kept == Some(starts) {
             self.member.begin_to_ask();
         } else if now.reached(joining.write_at_ns) {
             joining.write_at_ns = now.plus_ms(AGAIN_MS);

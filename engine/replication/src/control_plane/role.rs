@@ -16,17 +16,30 @@ pub(crate) enum ControllerRole {
     None,
     /// It leads the metadata log, and has not applied all that its predecessors wrote.
     Elected(Epoch),
+    /// It has applied that, and found older data: see `upgrade`.
+    AwaitsUpgrade {
+        since_ns: u64,
+    },
+    /// It has written the record that raises the version, and has not applied it.
+    Upgrading,
     Active(Box<Controller>),
 }
 
 impl ControlPlane {
     /// This node has applied all that its predecessors wrote.
     pub(crate) fn activate(&mut self, now: Now, cluster: &Cluster, out: &mut Outbox) {
+        let is_new = cluster.nodes().next().is_none();
+        if !is_new && cluster.version() < version::OLDEST && !mutant("C53") {
+            let since_ns = now.monotonic_ns;
+            self.office = ControllerRole::AwaitsUpgrade { since_ns };
+            return;
+        }
+
         let mut controller = Controller::new(now.monotonic_ns, cluster, self.controller_timing);
         self.ended.iter().for_each(|node| controller.lost(*node));
         self.office = ControllerRole::Active(Box::new(controller));
         self.set_lost_nodes(Vec::new());
-        if cluster.nodes().next().is_none() {
+        if is_new {
             // A new cluster has no release to go back to.
             let version = version::NEWEST;
             let records = [
@@ -43,7 +56,10 @@ impl ControlPlane {
     pub fn controller(&self) -> Option<&Controller> {
         match &self.office {
             ControllerRole::Active(controller) => Some(controller),
-            ControllerRole::None | ControllerRole::Elected(_) => None,
+            ControllerRole::None
+            | ControllerRole::Elected(_)
+            | ControllerRole::AwaitsUpgrade { .. }
+            | ControllerRole::Upgrading => None,
         }
     }
 

@@ -68,7 +68,7 @@ pub(super) fn begin(
 }
 
 impl Replicas {
-    /// [`Replicas::receive`] for the Lead of a leader that exports producer state.
+    /// [`Replicas::receive`] for the Lead of a partition, which may have to wait for the producer state.
     pub fn receive_lead(
         &mut self,
         store: &mut Store,

@@ -10,11 +10,8 @@ use highwater_client::FetchedRecord;
 use highwater_consensus::Partition;
 use highwater_sim_disk::SimDisk;
 use highwater_sim_machines::Place;
+use highwater_store::LogId;
 use highwater_store::segment::HEADER_BLOCK_BYTES;
-use highwater_store::superblock::{
-    FORMAT_VERSION_ARCHIVE, FORMAT_VERSION_COMPACTED, FORMAT_VERSION_QUEUES,
-};
-use highwater_store::{LogId, Superblock};
 use highwater_wire::compression::{Codec, decompress};
 use highwater_wire::records::RecordIterator;
 
@@ -196,18 +193,6 @@ impl World {
         is_new: bool,
     ) {
         let disk = self.machines.disk(node).after_power_loss();
-        let format = Superblock::open(&disk)
-            .expect("it is intact")
-            .format_version;
-        // The first renewal of the bucket may come before or after the first generation.
-        let expected = match self.shape.tiered {
-            Some(_) => FORMAT_VERSION_QUEUES..=FORMAT_VERSION_ARCHIVE,
-            None => FORMAT_VERSION_COMPACTED..=FORMAT_VERSION_COMPACTED,
-        };
-        assert!(
-            expected.contains(&format),
-            "an earlier release would open the disk"
-        );
         let records = records_of(&disk, id, start);
         let mut scene = self.scene.borrow_mut();
         let purged =

@@ -3,15 +3,12 @@
 use highwater_base::disk::BootDisk;
 use highwater_base::prng::Prng;
 use highwater_base::record_batch::patch_offset_and_epoch;
-use highwater_base::{BatchHeader, DiskId, Epoch, GenerationId, NodeId, Offset};
+use highwater_base::{BatchHeader, Epoch, GenerationId, Offset};
 use highwater_store::generation::{DraftState, GenerationWriter, generation_directory};
-use highwater_store::superblock::FORMAT_VERSION_COMPACTED;
-use highwater_store::{
-    LedgerImage, LogConfig, LogId, PartitionSpec, Quorum, ScrubConfig, Superblock,
-};
+use highwater_store::{LedgerImage, LogConfig, LogId, PartitionSpec, Quorum, ScrubConfig};
 
 use crate::support::disk::Keep;
-use crate::support::{Batch, CLUSTER, World, directory, spec, test_config};
+use crate::support::{Batch, World, directory, spec, test_config};
 
 /// Two of the batches fill a file.
 fn config() -> LogConfig {
@@ -287,17 +284,6 @@ fn a_scrub_continues_in_a_generation_that_is_reopened() {
         world.pass_ms(1_000);
     }
     assert_eq!(world.store.all_holes(log).len(), 1);
-}
-
-#[test]
-fn a_raised_format_stays() {
-    let disk = &mut World::new(test_config()).disk;
-    let mut superblock =
-        Superblock::format(disk, CLUSTER, NodeId(1), DiskId([5; 16])).expect("room");
-    Superblock::raise_format(disk, 3).expect("room");
-    superblock.mark_clean(disk).expect("room");
-    let stored = Superblock::open(disk).expect("it is intact");
-    assert_eq!(stored.format_version, FORMAT_VERSION_COMPACTED);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use highwater_base::disk::{BootDisk, DiskCompletion, DiskError, DiskOperation, DiskRequest};
 use highwater_base::{BatchHeader, DiskId, Epoch, NodeId, Offset};
 use highwater_store::inspect::FindingKind;
+use highwater_store::superblock::FORMAT_VERSION;
 use highwater_store::{
     Barrier, Hole, LogConfig, LogId, Lookup, PartitionSpec, Quorum, ReadError, RecoveryReport,
     StoreConfig, StoreEvent, Superblock,
@@ -544,13 +545,17 @@ fn lookups_find_in_memory_what_no_file_has() {
 }
 
 #[test]
-fn only_a_directory_at_rest_has_the_format_of_versions_without_a_journal() {
+fn a_raised_format_stays() {
     let disk = &mut World::new(test_config()).disk;
-    let mut superblock =
-        Superblock::format(disk, CLUSTER, NodeId(1), DiskId([5; 16])).expect("written");
-    superblock.mark_serving(disk, 2, 1).expect("written");
-    superblock.mark_running(disk, 2).expect("written");
-    assert_eq!(Superblock::open(disk).map(|it| it.format_version), Ok(2));
-    superblock.mark_clean(disk).expect("written");
-    assert_eq!(Superblock::open(disk).map(|it| it.format_version), Ok(1));
+    let new = Superblock::format(disk, CLUSTER, NodeId(1), DiskId([5; 16])).expect("written");
+    assert_eq!(new.format_version, FORMAT_VERSION);
+
+    // The node's own copy is from before core 0 has raised the format.
+    let mut older = Superblock {
+        format_version: 1,
+        ..new
+    };
+    older.mark_clean(disk).expect("written");
+    let stored = Superblock::open(disk).expect("it is intact");
+    assert_eq!(stored.format_version, FORMAT_VERSION);
 }

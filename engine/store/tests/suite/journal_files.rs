@@ -128,10 +128,7 @@ fn only_the_own_journal_of_the_last_run_is_accepted() {
             assert_eq!(found, expected.err(), "{owner:?}");
         }
 
-        // Earlier releases read these bytes as one number, and know those up to 4.
-        let mut format = [0; 4];
-        disk.read("superblock", 4, &mut format).expect("readable");
-        assert_eq!(u32::from_le_bytes(format) <= 4, is_clean);
+        assert_eq!(stored.journal_version == 0, is_clean);
         superblock.mark_clean(disk).expect("room");
     }
 }

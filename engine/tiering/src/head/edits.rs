@@ -93,8 +93,6 @@ pub struct Writer {
     pub grace_ms: i64,
     /// How long dropped records stay restorable.
     pub keep_ms: i64,
-    /// Whether a head of format 1 may become one of format 2.
-    pub begins_history: bool,
 }
 
 struct Editor<'a> {
@@ -122,7 +120,7 @@ impl Writer {
         } = self;
         let mut head = known.body.clone();
         head.cut.take_if(|cut| cut.due_ms <= author.at_ms);
-        if self.begins_history && head.history.is_none() {
+        if head.history.is_none() {
             let is_whole = head.is_whole_as_of(Timestamp::MIN);
             head.history = Some(History {
                 since_ms: if is_whole {

@@ -111,7 +111,7 @@ impl Tiering {
         if settings.is_attached() {
             return self.is_resuming(store, log);
         }
-        if !settings.has_history || settings.owner.is_none() || settings.role == Role::Rewritten {
+        if settings.owner.is_none() || settings.role == Role::Rewritten {
             return false;
         }
 

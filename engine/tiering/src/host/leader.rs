@@ -198,10 +198,7 @@ impl Leader {
                 ..Leader::new(self.session, settings)
             };
         }
-        if has_new_order
-            || (former.permission, former.has_history)
-                != (settings.permission, settings.has_history)
-        {
+        if has_new_order || former.permission != settings.permission {
             self.close(prng);
         }
     }
@@ -480,7 +477,6 @@ impl Leader {
             page_extents: cx.config.page_extents,
             grace_ms: cx.config.interval_ms as i64,
             keep_ms: cx.config.quarantine_ms as i64,
-            begins_history: self.settings.has_history,
         };
         Some(job(async move |bucket| {
             let result = writer.commit(bucket, &known, edits).await;

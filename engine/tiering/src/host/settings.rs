@@ -43,8 +43,6 @@ pub struct Settings {
     /// Records before this offset are deleted.
     pub first_kept: i64,
     pub unclean_epoch: Option<i32>,
-    /// The cluster's version allows bucket format 2.
-    pub has_history: bool,
     /// No catalog is known to list the partition, so a restore would not find its uploads.
     pub awaits_catalog: bool,
     /// No leader has compared the log with the bucket since its last unclean election.
@@ -74,7 +72,6 @@ impl Settings {
             permission: Permission::Suspended,
             first_kept,
             unclean_epoch: None,
-            has_history: true,
             awaits_catalog: false,
             is_unsettled: false,
             resumes_at: 0,

@@ -76,7 +76,6 @@ fn edited_at(at_ms: Timestamp, body: Head, edits: Vec<Edit>) -> Head {
         page_extents: 32,
         grace_ms: 0,
         keep_ms: KEEP_MS,
-        begins_history: true,
     };
     let known = Version {
         body,

@@ -7,9 +7,10 @@
 
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, NodeId, Now};
-use highwater_peer::{Entry, Frame, Hello, Lane, PROTOCOL};
+use highwater_peer::{Entry, Frame, Hello, Lane, Stranger};
 use highwater_port::{CloseReason, ConnectionId, Outbox, SendPiece};
 
+use super::versions::upgrade_advice;
 use super::{Event, Greeting, Links, Peer, Process, Target, lost, refusal};
 use crate::admission::Rejection;
 use crate::link::Link;
@@ -19,12 +20,6 @@ use crate::redial::Redial;
 const REPORTED_MAX: usize = 64;
 
 impl Links {
-    /// The cluster has this version, so new links need at least that. Releases do not check it at startup.
-    #[inline]
-    pub fn require_version(&mut self, finalized: u16) {
-        self.versions.0 = finalized.max(PROTOCOL.0);
-    }
-
     /// A connection that was just announced has the certificate of this node, so it cannot greet as
     /// another.
     pub fn certify(&mut self, connection: ConnectionId, node: NodeId) {
@@ -48,7 +43,7 @@ impl Links {
             core: me.core,
             to_core: to.core,
             cores: me.cores,
-            protocol: self.versions,
+            protocol: self.versions.accepted(),
             features: if target.is_control {
                 0
             } else {
@@ -98,6 +93,35 @@ impl Links {
             .filter_map(|it| std::mem::take(&mut it.2).then_some(&it.1[..]))
     }
 
+    /// Checks the cluster, the ids and the release of a node, and returns the version of the link.
+    fn agree<M>(
+        &mut self,
+        now: Now,
+        greeting: &Greeting,
+        (target, theirs): (Target, &Hello),
+        out: &mut Outbox<M>,
+        events: &mut Vec<Event>,
+    ) -> Result<u16, CloseReason> {
+        let mine = self.hello(greeting.dialled.unwrap_or(target));
+        let version = mine.agree(theirs).map_err(|stranger| {
+            if let Stranger::Older { .. } = stranger {
+                self.versions.note_older_peer(now);
+            }
+            if greeting.dialled.is_none() {
+                // It has the same reason in its log then.
+                self.say_hello(greeting.connection, target, out);
+            }
+            self.report(mine.to, stranger.to_string(), events)
+        })?;
+
+        if self.versions.needs_upgrade(&mine, theirs) {
+            // The peer gets no response: it would accept that, lose the link, and redial without a pause.
+            self.versions.note_older_peer(now);
+            return Err(self.report(mine.to, upgrade_advice(theirs), events));
+        }
+        Ok(version)
+    }
+
     /// Checks the disk and the history of a node that has the right cluster id.
     fn admit<M>(
         &mut self,
@@ -107,8 +131,7 @@ impl Links {
         events: &mut Vec<Event>,
     ) -> Result<(), CloseReason> {
         let (peer, had_history) = (target.peer, self.admission.knows_history());
-        // An older release dials nodes that it is going to reject, but responds only to those that it
-        // admits.
+        // Only core 0 sends its history, so a dial from another core does not show that its node agrees.
         let is_conclusive = greeting.dialled.is_some() || theirs.history.is_some();
         let admitted = self
             .admission
@@ -123,7 +146,7 @@ impl Links {
             }
         }
         admitted.map_err(|rejection| {
-            if greeting.dialled.is_none() && theirs.understands_rejection() {
+            if greeting.dialled.is_none() {
                 // The other node derives the same reason from this greeting, and logs it.
                 self.say_hello(greeting.connection, target, out);
             }
@@ -176,14 +199,7 @@ impl Links {
         let are_first = (self.me.core, peer.core) == (CoreId(0), CoreId(0));
         let is_control = are_first && theirs.features & Hello::DATA_LANE == 0;
         let target = Target { peer, is_control };
-        let mine = self.hello(greeting.dialled.unwrap_or(target));
-        let version = mine.agree(&theirs).map_err(|stranger| {
-            if greeting.dialled.is_none() {
-                // It has the same reason in its log then.
-                self.say_hello(greeting.connection, target, out);
-            }
-            self.report(mine.to, stranger.to_string(), events)
-        })?;
+        let version = self.agree(now, greeting, (target, &theirs), out, events)?;
         if theirs.to_core != self.me.core || greeting.dialled.is_some_and(|it| it != target) {
             let is_here = greeting.dialled.is_none() && theirs.to_core.0 < self.me.cores;
             // A node that starts may have fewer cores than its last registration says.
@@ -207,8 +223,7 @@ impl Links {
         Ok(None)
     }
 
-    /// Whether a link makes a dial to its target needless. An older release shows only by its response
-    /// that it agrees to a founding.
+    /// Whether a link makes a dial to its target needless. A founding still needs the response to it.
     pub(super) fn needs_no_dial(&mut self, target: Target) -> bool {
         self.known(target).is_some_and(|it| it.link.is_some())
             && !self.admission.awaits(target.peer.node)
@@ -224,7 +239,7 @@ impl Links {
 
     /// Ignores the responses to earlier dials of a target that now has a link.
     fn abandon_dials(&mut self, now: Now, target: Target) {
-        // An older release may use a dial that loses, until the response to its own arrives.
+        // A node with a lower id that has stopped waiting for its own dial may be using this one.
         let delay_ns = match target.peer.node < self.me.node {
             true => self.timeout_ns,
             false => 0,
@@ -247,13 +262,6 @@ impl Links {
         events: &mut Vec<Event>,
     ) -> Result<(), CloseReason> {
         let (peer, process) = (target.peer, link.process);
-        if !target.is_control
-            && self
-                .known(Target::control(peer.node))
-                .is_some_and(|it| it.target.peer == peer && it.is_shared())
-        {
-            return Err(lost("the node runs an older release now"));
-        }
         // Of two dials that cross, the other end keeps that of the lower id.
         if link.dialled_by > self.me.node && self.expects_response(now, target) {
             return Err(lost("this end has dialled too"));
@@ -286,14 +294,13 @@ impl Links {
         }
         let known = self.known_or_new(target);
         (known.link, known.has_ended, known.redial) = (Some(link), false, Redial::default());
-        let is_shared = known.is_shared();
         if target.is_control {
             events.push(Event::ControlUp {
                 node: peer.node,
                 process,
             });
             let data = self.known_or_new(Target::data(peer));
-            data.is_held = is_shared;
+            data.is_held = false;
             if data.link.as_ref().is_some_and(|old| old.process != process) {
                 let old = data.take_link(events).expect("it was there just now");
                 out.close(old.connection, lost("its process has ended"));
@@ -301,8 +308,7 @@ impl Links {
             if data.link.is_none() {
                 data.redial = Redial::now(now);
             }
-        }
-        if !target.is_control || is_shared {
+        } else {
             events.push(Event::Up { peer, process });
         }
         self.abandon_dials(now, target);

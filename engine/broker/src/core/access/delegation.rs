@@ -1,7 +1,6 @@
 //! The rights of work that goes on for a user. `docs/delegation.md` lists all such work.
 
 use highwater_base::mutants::mutant;
-use highwater_membership::version::ARCHIVE;
 use highwater_meta::image::delegations::{Owner, Work};
 use highwater_meta::mirror::{COPIER_ID, PROMOTION_ID, named_by};
 use highwater_port::ConnectionId;
@@ -29,7 +28,7 @@ fn is_local_user(core: &Core, subject: &Subject) -> bool {
 /// survive when the cluster is secured.
 pub(crate) fn owner_for(core: &Core, subject: &Subject) -> Option<Owner> {
     let is_known = subject.principal != ANONYMOUS || core.image.security.mode == Mode::Enforce;
-    (is_known && core.cluster_version() >= ARCHIVE).then(|| Owner {
+    is_known.then(|| Owner {
         principal: subject.principal.clone(),
         groups: subject.groups.0.clone(),
         host: subject.host.to_string(),

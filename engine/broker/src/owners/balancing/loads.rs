@@ -7,7 +7,6 @@
 use highwater_balancer::{Disk, Peak};
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Now};
-use highwater_membership::version::BALANCER;
 use highwater_meta::change::{Change, Load, LoadReport};
 use highwater_replication::HealthCondition;
 use highwater_store::LogId;
@@ -85,8 +84,7 @@ impl LoadReports {
     /// The next report, if one is due.
     pub fn tick(&mut self, cx: &mut Context<'_>) -> Option<Change> {
         let (core, now) = (&mut *cx.core, cx.now);
-        if self.is_in_flight || !now.reached(self.at_ns) || core.image.cluster.version() < BALANCER
-        {
+        if self.is_in_flight || !now.reached(self.at_ns) {
             return None;
         }
         let end = core.logs.id_count().min(self.next + SLICE_LOGS);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use highwater_base::TopicId;
-use highwater_membership::version::ARCHIVE;
 use highwater_meta::image::tiers::Phase;
 use highwater_tiering::chain::{Author, Owner};
 use highwater_tiering::checkpoint::{self, Checkpoint};
@@ -39,7 +38,6 @@ impl Mandate {
         let tiers = &core.image.tiers;
         let is_allowed = core.control().is_none_or(|control| control.is_controller())
             && core.stop == Stop::Serving
-            && core.cluster_version() >= ARCHIVE
             && tiers.phase == Phase::Active;
         Some(Mandate {
             owner: tiers.writer().filter(|_| is_allowed)?,

@@ -177,11 +177,7 @@ fn log_of(core: &Core, led: &Led) -> Option<LogId> {
     else {
         return None;
     };
-    // Only heads with a history record which uploads have transactions.
-    let settings = core
-        .tiers
-        .settings(log)
-        .filter(|settings| settings.has_history);
+    let settings = core.tiers.settings(log);
     let agrees = core.logs[log].leadership == Leadership::Leads
         && (core.cluster.is_none() || core.store.epoch(log).0 == led.epoch)
         && settings.map(|settings| settings.prefix.number) == led.number;

@@ -178,9 +178,7 @@ fn judge(cx: &mut Context<'_>, balancing: Option<&mut Balancing>, applicant: App
         .filter(|it| replicator.links().reaches(*it));
     let why = match controller.and_then(|it| replicator.links().address(it)) {
         Some(address) => return Verdict::Ask(address),
-        None if replicator.is_controller() => {
-            "the cluster's version is too old; run `highwater cluster upgrade`"
-        }
+        None if replicator.is_controller() => "the controller is starting or stopping",
         None => {
             "the cluster exists, but has no controller. Start its other nodes; if most of them have lost \
                  their disks, see `highwater cluster recover`"

@@ -5,7 +5,7 @@
 //!
 //! | bytes of `vote` | what |
 //! |---|---|
-//! | 0..8 | `HWVOTE03`; `HWVOTE02` until the cluster has version 3 |
+//! | 0..8 | `HWVOTE03`; `HWVOTE02` until the node first asks to join |
 //! | 8..12 | CRC32C of what is behind |
 //! | 12..16 | term, u32 |
 //! | 16..20 | the node it voted for, i32; -1 for none |

@@ -127,11 +127,6 @@ pub(super) fn elect_uncleanly(
                  any of its records, reassign it to running nodes (`highwater partition move \
                  --no-wait`) and retry",
         ),
-        Recovery::NotFinalized => (
-            ErrorCode::EligibleLeadersNotAvailable,
-            "the cluster's version does not support unclean elections; `highwater cluster \
-                 upgrade` raises it",
-        ),
     };
     Err(ChangeError::new(
         code,

@@ -11,10 +11,12 @@ use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::batches_in;
 use highwater_base::{BatchHeader, BufferSlice, CoreId, Now, Offset, TopicId};
+use highwater_membership::version::OLDEST;
 use highwater_meta::image::Derived;
 use highwater_meta::record::{
     BatchDecoder, MetadataRecord, MetadataRecordError, decode_batch, encode_batch,
 };
+use highwater_store::superblock::FORMAT_VERSION;
 use highwater_store::{AppendError, LogId, Lookup};
 
 use super::backlog::{may_lag, slice_records};
@@ -67,6 +69,11 @@ impl Unlisted {
     }
 }
 
+/// Whether a record gives the cluster a version at which this release serves.
+fn needs_present_format(record: &MetadataRecord) -> bool {
+    matches!(record, MetadataRecord::VersionFinalized { version } if *version >= OLDEST)
+}
+
 /// A committed batch that is decoded in slices, such as a snapshot.
 #[derive(Debug)]
 struct LongBatch {
@@ -89,6 +96,8 @@ pub struct MetadataLog {
     long: Option<Box<LongBatch>>,
     read_in_turn: usize,
     pub(crate) unlisted: Unlisted,
+    /// The directory's format is below [`FORMAT_VERSION`], which it may be until the cluster is upgraded.
+    pub(crate) has_older_format: bool,
 }
 
 impl MetadataLog {
@@ -102,6 +111,7 @@ impl MetadataLog {
             long: None,
             read_in_turn: 0,
             unlisted: Unlisted::default(),
+            has_older_format: false,
         }
     }
 
@@ -170,6 +180,17 @@ impl MetadataLog {
     pub(crate) fn advanced(&mut self) {
         if let Reader::Idle | Reader::RetryAt(_) = self.reader {
             self.reader = Reader::Due;
+        }
+    }
+
+    /// The store has tried to raise the format of the directory.
+    pub(crate) fn format_raised(&mut self, result: Result<u32, DiskError>) {
+        match result {
+            Ok(_) => {
+                self.has_older_format = false;
+                self.advanced();
+            }
+            Err(error) => tracing::error!(%error, "cannot update the superblock; retrying"),
         }
     }
 
@@ -318,14 +339,10 @@ impl MetadataLog {
             }
         };
 
-        let needed = records
-            .iter()
-            .map(|it| crate::core::format::needed_by(it, &cx.core.image))
-            .fold(0, u32::max);
-        if cx.core.raised_format < needed && !mutant("K09") {
-            // Earlier releases must reject this directory first.
-            cx.core.store.raise_format(needed);
-            self.reader = Reader::RetryAt(cx.now.plus_ms(1));
+        if self.has_older_format && records.iter().any(needs_present_format) && !mutant("K09") {
+            // Releases that do not know this cluster version must reject the directory first.
+            cx.core.store.raise_format(FORMAT_VERSION);
+            self.reader = Reader::RetryAt(cx.now.plus_ms(RETRY_MS));
             return None;
         }
 

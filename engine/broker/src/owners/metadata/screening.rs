@@ -5,7 +5,6 @@ mod mirrors;
 
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
-use highwater_membership::version::ARCHIVE;
 use highwater_meta::change::{Changed, ConfigChange, ConfigTarget, SecurityChange, TopicRef};
 use highwater_meta::config::broker::Layer;
 use highwater_meta::config::group::DEAD_LETTER_TOPIC;
@@ -106,9 +105,8 @@ fn vouch(access: Access<'_>, change: &mut Change) {
     } = change
     {
         let mut operations = changes.iter().flat_map(|change| &change.operations);
-        *by_super_user = operations.any(|(key, ..)| key == RETENTION_FLOOR)
-            && access.core.cluster_version() >= ARCHIVE
-            && is_super_user(access);
+        *by_super_user =
+            operations.any(|(key, ..)| key == RETENTION_FLOOR) && is_super_user(access);
     }
 }
 
@@ -119,22 +117,6 @@ pub(crate) fn with_owner(access: Access<'_>, change: Change) -> Change {
         Some(owner) => Change::Owned(Box::new(owner), Box::new(change)),
         None => change,
     }
-}
-
-/// Until the cluster can store an owner, nothing would hold the work to its user's rights.
-fn check_can_own(access: Access<'_>, what: &str) -> Result<(), ChangeError> {
-    let is_limited = access.mode() == Mode::Enforce && !is_super_user(access);
-    if !is_limited || access.core.cluster_version() >= ARCHIVE {
-        return Ok(());
-    }
-    let message = format!(
-        "before cluster version {ARCHIVE}, only one of super_users may set up {what}; run `highwater \
-         cluster upgrade`"
-    );
-    Err(ChangeError::new(
-        ErrorCode::ClusterAuthorizationFailed,
-        message,
-    ))
 }
 
 /// The topics that a group will read are not known yet, so each queue checks that right itself.
@@ -160,7 +142,6 @@ fn check_dead_letters(access: Access<'_>, change: &ConfigChange) -> Result<(), C
         access
             .require(Operation::Write, ResourceType::Topic, topic)
             .map_err(explain)?;
-        check_can_own(access, "dead letters")?;
     }
     Ok(())
 }

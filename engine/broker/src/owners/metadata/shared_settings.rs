@@ -35,7 +35,7 @@ impl Publication {
     }
 
     /// Returns whether repeating the publication at once can help: the metadata has changed meanwhile, or
-    /// no controller responded. A controller of an earlier release rejects it every time.
+    /// no controller responded.
     pub fn complete(&mut self, cx: &Context<'_>, outcome: &ChangeOutcome) -> bool {
         let (at_ns, version) = self
             .requested

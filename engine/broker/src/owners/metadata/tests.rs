@@ -209,7 +209,6 @@ fn queue(node: &mut TestNode, record: MetadataRecord) {
 /// A node that has begun a snapshot of several slices.
 fn with_a_draft() -> (TestNode, ConnectionId) {
     let (mut node, client) = with_three_records();
-    node.shard(0).core.raised_format = u32::MAX;
     for number in 0..GROUPS {
         let config = vec![("consumer.session.timeout.ms".to_owned(), "50000".to_owned())];
         queue(
@@ -261,7 +260,6 @@ fn a_stream_of_changes_waits_for_a_snapshot_that_it_has_discarded_repeatedly() {
 #[test]
 fn a_large_snapshot_waits_for_space_and_no_change_waits_for_it() {
     let (mut node, client) = with_three_records();
-    node.shard(0).core.raised_format = u32::MAX;
     let volume = node.shard(0).core.node.volume.clone();
     let set_free = |usable_bytes| {
         volume.write(VolumeSpace {

@@ -8,7 +8,6 @@ use std::mem::discriminant;
 
 use highwater_base::TopicId;
 use highwater_base::prng::Prng;
-use highwater_membership::version;
 use highwater_meta::catalog::Catalog;
 use highwater_meta::image::archive::{ArchiveRecord, ReadOnly, Standing};
 use highwater_meta::image::tiers::{Phase, Retired, TierRecord};
@@ -45,7 +44,7 @@ struct Publication {
 
 /// The topics whose first uploads wait for the next catalog.
 fn pending_listings(core: &Core) -> Vec<ArchiveRecord> {
-    if core.cluster_version() < version::ARCHIVE || core.image.tiers.writer().is_none() {
+    if core.image.tiers.writer().is_none() {
         return Vec::new();
     }
     core.image
@@ -118,10 +117,7 @@ impl Publisher {
 
         // Only a cluster that has found its last renewal in the bucket may log the next one.
         let is_confirmed = self.confirmed == Some(renewal_of(image)) && from.read_only.is_none();
-        if is_confirmed
-            && cx.now.reached(self.renew_at_ns)
-            && cx.core.cluster_version() >= version::ARCHIVE
-        {
+        if is_confirmed && cx.now.reached(self.renew_at_ns) {
             self.renew_at_ns = cx.now.plus_ms(config.renewal_ms());
             self.step_at_ns = Some(cx.now.plus_ms(1));
             let to = Standing {
@@ -270,7 +266,7 @@ impl Publisher {
             }
             // Leaders that are open do not read the owner, so they learn of this through the metadata.
             Err(TierError::OtherOwner | TierError::StaleCluster | TierError::StaleBucket)
-                if phase == Phase::Active && cx.core.cluster_version() >= version::ARCHIVE =>
+                if phase == Phase::Active =>
             {
                 Some(ReadOnly::Mismatch)
             }

@@ -1,7 +1,6 @@
 //! What the metadata says to the tiered storage of a core.
 
 use highwater_base::{Offset, TopicId};
-use highwater_membership::version;
 use highwater_meta::config::topic::keys;
 use highwater_meta::image::archive::ReadOnly;
 use highwater_meta::image::is_internal;
@@ -94,7 +93,6 @@ fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
     };
     let role = role_of(topic);
 
-    let has_history = core.cluster_version() >= version::ARCHIVE;
     let unclean_epoch = core
         .image
         .cluster
@@ -113,12 +111,9 @@ fn settings_of(core: &Core, log: LogId) -> Option<Settings> {
         permission: permission_of(&core.image),
         first_kept,
         unclean_epoch: unclean_epoch.map(|it| it.as_leader_epoch()),
-        has_history,
-        awaits_catalog: has_history
-            && topic.config.is_tiered
+        awaits_catalog: topic.config.is_tiered
             && index >= tiers.archive.listed_partitions(topic.id),
-        is_unsettled: has_history
-            && topic.config.is_tiered
+        is_unsettled: topic.config.is_tiered
             && unclean_epoch.is_some_and(|it| it.0 > resumption.epoch),
         resumes_at: resumption.offset,
         restored_start: tiers

@@ -16,13 +16,12 @@ use highwater_base::coordinator::WriteId;
 use highwater_base::transaction::{Claim, Marker};
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{
-    Coordinator as GroupCoordinator, GroupAnswer, GroupConfig, GroupKind, GroupLimits,
-    GroupRequest, OFFSETS_TOPIC, Output, Reminder, ShareCommand, offsets_partition,
+    Coordinator as GroupCoordinator, GroupAnswer, GroupConfig, GroupLimits, GroupRequest,
+    OFFSETS_TOPIC, Output, Reminder, ShareCommand, offsets_partition,
 };
 use highwater_meta::config::NodeConfig;
 use highwater_meta::internal_topics::InternalTopic;
 use highwater_meta::{Image, internal_topics};
-use highwater_store::superblock::{FORMAT_VERSION_COMPACTED, FORMAT_VERSION_QUEUES};
 
 use crate::base::client_state::{self, Limits};
 use crate::base::message::Message;
@@ -122,19 +121,6 @@ impl Coordinator for GroupCoordinator {
             cx.core.id,
             Message::Queue(Box::new(QueueMail::Remind(reminder))),
         );
-    }
-
-    fn needed_format(request: &GroupRequest) -> u32 {
-        if let GroupRequest::ConsumerHeartbeat(it) = request {
-            match it.extension.kind() {
-                GroupKind::Consumer => FORMAT_VERSION_COMPACTED,
-                GroupKind::Share | GroupKind::Streams => FORMAT_VERSION_QUEUES,
-            }
-        } else if matches!(request, GroupRequest::Share(_, it) if **it != ShareCommand::Describe) {
-            FORMAT_VERSION_QUEUES
-        } else {
-            0
-        }
     }
 
     fn has_lost_records(&self, partition: u32) -> bool {

@@ -8,7 +8,6 @@ use highwater_base::account::{Accounts, Resource};
 use highwater_base::coordinator::ListCursor;
 use highwater_base::partitioning::partition_of_key;
 use highwater_base::{ErrorCode, Now};
-use highwater_membership::version::ARCHIVE;
 use highwater_meta::change::{Change, Changed};
 use highwater_meta::config::NodeConfig;
 use highwater_meta::config::coordinators::{ID_EXPIRATION, TRANSACTION_TIMEOUT_MAX};
@@ -16,7 +15,6 @@ use highwater_meta::internal_topics::InternalTopic;
 use highwater_meta::{Image, internal_topics};
 use highwater_ops::figures::transactions::{TopicTransactions, TransactionFigures};
 use highwater_store::LogId;
-use highwater_transactions::call::Call;
 use highwater_transactions::{
     Action, Config, Coordinator as TransactionCoordinator, EPOCH_MAX, Filter, Grant, Limits,
     ListedId, Order, Output, Record, Request, Response, STATE_TOPIC,
@@ -114,14 +112,7 @@ impl Coordinator for TransactionCoordinator {
 
     fn perform(host: &mut Transactions, cx: &mut HostContext<'_>, order: Order) {
         match order {
-            Order::Mark(mut it) => {
-                // A node of an earlier release rejects the longer call.
-                if let Call::Mark { decided_ms, .. } = &mut it.call
-                    && cx.core.cluster_version() < ARCHIVE
-                {
-                    *decided_ms = None;
-                }
-
+            Order::Mark(it) => {
                 let purpose = Purpose::Mark {
                     id: it.id,
                     from: it.from,

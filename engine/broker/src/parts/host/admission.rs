@@ -1,5 +1,5 @@
-//! What a request waits for before its coordinator sees it: the format of the data directory, the
-//! verification of its transaction, room for its producer, and last a ReadIndex check.
+//! What a request waits for before its coordinator sees it: the verification of its transaction, room for
+//! its producer, and last a ReadIndex check.
 
 use highwater_base::ErrorCode;
 use highwater_base::coordinator::{Output, Ticket};
@@ -8,18 +8,11 @@ use highwater_store::LogId;
 
 use super::{Coordinator, Host};
 use crate::base::slab::Key;
-use crate::core::format;
 use crate::parts::host::HostContext;
 use crate::policies::guards::Access;
 
 impl<C: Coordinator> Host<C> {
     pub(super) fn admit(&mut self, cx: &mut HostContext<'_>, ticket: Ticket, request: C::Request) {
-        if C::needed_format(&request) > cx.core.raised_format {
-            if self.unformatted.is_empty() {
-                format::request(C::needed_format(&request), cx.out);
-            }
-            return self.unformatted.push((ticket, request));
-        }
         if let Some(claim) = C::claim_of(&request)
             && let Some(log) = cx
                 .core
@@ -92,18 +85,6 @@ impl<C: Coordinator> Host<C> {
             }
         }
         self.drive(cx);
-    }
-
-    /// Core 0 has tried to raise the format.
-    pub(super) fn format_raised(&mut self, cx: &mut HostContext<'_>, is_raised: bool) {
-        let requests = std::mem::take(&mut self.unformatted);
-        self.release(
-            cx,
-            requests,
-            is_raised
-                .then_some(())
-                .ok_or(ErrorCode::CoordinatorNotAvailable),
-        );
     }
 
     /// A verification has ended.

@@ -115,13 +115,8 @@ fn forecast(core: &Core, log: LogId, proposal: Proposal, cut: Offset) -> Forecas
     let start = core.log_start(log);
     let new_start = cut.max(start);
 
-    // Before cluster version 6, the bucket only keeps the objects of deleted topics.
     let is_kept = core.node.config.delete_retention_hours > 0
-        && (matches!(proposal, Proposal::DeleteTopic)
-            || core
-                .tiers
-                .settings(log)
-                .is_some_and(|settings| settings.has_history));
+        && (matches!(proposal, Proposal::DeleteTopic) || core.tiers.settings(log).is_some());
     let uploaded_end = core
         .tiers
         .span(log)

@@ -15,7 +15,6 @@ use highwater_base::{ErrorCode, Now};
 use highwater_groups::{
     Acknowledgement, Backoff, DeliveryState, Finding, Holder, Lock, QueueCall, Window,
 };
-use highwater_membership::version::REMOVED_JOBS;
 use highwater_meta::config::group::{self, by_duration_ms};
 use highwater_store::LogId;
 
@@ -399,15 +398,11 @@ impl Queue {
         self.idle_ns = cx.now.plus_ms(IDLE_MS);
         self.refresh_ns = cx.now.plus_ms(REFRESH_MS);
 
-        let mut state = DeliveryState {
+        let state = DeliveryState {
             state_epoch: self.state_epoch,
             sequence: self.sent,
             ..self.window.state()
         };
-        // A coordinator of an earlier release would reject the save.
-        if cx.core.cluster_version() < REMOVED_JOBS {
-            state.removed = 0;
-        }
         let call = QueueCall::Save {
             group: Arc::clone(&self.group),
             partition: self.partition,

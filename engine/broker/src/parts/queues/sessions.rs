@@ -137,9 +137,7 @@ impl Sessions {
 
     /// The coordinator has replied to a request for the permit.
     pub fn permit_decided(&mut self, cx: &mut QueueContext<'_>, id: u64, error: Option<ErrorCode>) {
-        // A coordinator of an earlier release knows no permits, and the last attempt must not wait for
-        // ever.
-        let is_granted = matches!(error, None | Some(ErrorCode::InvalidRequest));
+        let is_granted = error.is_none();
         self.with(cx, id, |session, cx| {
             session.schedule.permit_decided(cx.now, is_granted)
         });

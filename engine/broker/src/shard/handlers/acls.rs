@@ -162,14 +162,7 @@ pub(super) fn handle_create(
         )
         .map(SecurityChange::CreateAcl)
     });
-    // The controller may run an earlier release.
-    let has_roles = cx.core.cluster_version() >= highwater_membership::version::ROLES;
     let entries = entries.chain(decoded.memberships.iter().map(|it| {
-        if !has_roles {
-            return Err(
-                "roles need a later cluster version; run `highwater cluster upgrade`".into(),
-            );
-        }
         Ok(SecurityChange::Membership {
             membership: Membership {
                 role: it.role.into(),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use highwater_base::ErrorCode;
-use highwater_membership::version::{FEATURE, NEWEST, OLDEST, QUEUES, TRANSACTIONS};
+use highwater_membership::version::{FEATURE, NEWEST, OLDEST};
 use highwater_wire::api_versions::{ApiVersionsRequest, FinalizedFeatureKey, SupportedFeatureKey};
 use highwater_wire::offered::{OWN_SOFTWARE, api_versions_response, offered_apis};
 use highwater_wire::produce_request::CONDITIONAL_APPEND;
@@ -15,19 +15,18 @@ use highwater_wire::{ApiKey, Array};
 use super::{Context, Handled, Owners};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
-use crate::shard::admission::is_offered;
 use crate::shard::ops::client_software;
 
 /// First version that names the client's software.
 const SOFTWARE_FROM: i16 = 3;
 /// First version whose clients accept a feature that is supported from level 0.
 const MINIMUM_ZERO_FROM: i16 = 4;
-/// They follow the cluster version: KIP-848, and the second version of KIP-890.
-const KAFKA_FEATURES: [(&str, i16, u16); 4] = [
-    ("group.version", 1, TRANSACTIONS),
-    ("share.version", 1, QUEUES),
-    ("streams.version", 1, QUEUES),
-    ("transaction.version", 2, TRANSACTIONS),
+/// Kafka's features with their levels, which are always finalized.
+const KAFKA_FEATURES: [(&str, i16); 4] = [
+    ("group.version", 1),
+    ("share.version", 1),
+    ("streams.version", 1),
+    ("transaction.version", 2),
 ];
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
@@ -47,7 +46,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         ..arrived.request
     };
     let mut apis = offered_apis();
-    let is_listed = |api: ApiKey| is_offered(cx.core, api) && (is_own || !api.is_private());
+    let is_listed = |api: ApiKey| is_own || !api.is_private();
     apis.retain(|it| ApiKey::from_code(it.api_key).is_some_and(is_listed));
     let mut response = api_versions_response(code.code(), &apis);
     let level = cx.core.cluster_version() as i16;
@@ -75,7 +74,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             max_version_level: 1,
         },
     ];
-    for (name, max_version, since) in KAFKA_FEATURES {
+    for (name, max_version) in KAFKA_FEATURES {
         if version >= MINIMUM_ZERO_FROM {
             supported.push(SupportedFeatureKey {
                 name,
@@ -83,13 +82,12 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
                 max_version,
             });
         }
-        if cx.core.cluster_version() >= since {
-            finalized.push(FinalizedFeatureKey {
-                name,
-                min_version_level: max_version,
-                max_version_level: max_version,
-            });
-        }
+
+        finalized.push(FinalizedFeatureKey {
+            name,
+            min_version_level: max_version,
+            max_version_level: max_version,
+        });
     }
     response.supported_features = Array::from(&supported);
     response.finalized_features = Array::from(&finalized);

@@ -3,7 +3,6 @@
 //! instead.
 
 use highwater_base::{ErrorCode, TopicId};
-use highwater_membership::version::BALANCER;
 use highwater_meta::METADATA_TOPIC;
 use highwater_meta::change::{Change, ChangeOutcome, Changed, MetadataQuorum, QuorumMember};
 use highwater_wire::Array;
@@ -35,11 +34,9 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         });
         return Ok(());
     }
-    // A controller of an earlier release could not decode the query, and so no report is sent.
-    let has_balancer = cx.core.cluster.is_some() && cx.core.image.cluster.version() >= BALANCER;
     let page = serde_json::from_str(decoded.balancer_query)
         .ok()
-        .filter(|_| has_balancer);
+        .filter(|_| cx.core.cluster.is_some());
     let change = page.map_or(Change::DescribeQuorum, |page| Change::DescribeBalancer {
         page,
     });

@@ -25,8 +25,7 @@ use crate::core::Core;
 use crate::core::access::Access;
 use crate::parts::long_responses::{Rows, Slice};
 
-/// Key types: transactional ids (KIP-98), share groups (KIP-932).
-const KEY_TRANSACTION: i8 = 1;
+/// The key type of share groups (KIP-932).
 const KEY_SHARE: i8 = 2;
 /// First version that names its keys in a list (KIP-699).
 const KEYS_FROM: i16 = 4;
@@ -35,8 +34,6 @@ const SLICE_KEYS: usize = 512;
 /// The size of a row beside its key.
 const ROW_BYTES: usize = 64;
 
-const TRANSACTION_MESSAGE: &str =
-    "transactions need cluster version 4; update all nodes and run `highwater cluster upgrade`";
 const SHARE_MESSAGE: &str = "the coordinator of a share group also has its state; use key type 0";
 const TYPE_MESSAGE: &str = "unknown type of key; allowed are 0 (group) and 1 (transaction)";
 const OFFLINE_MESSAGE: &str =
@@ -45,19 +42,12 @@ const LEADERLESS_MESSAGE: &str = "the coordinator's partition has no leader now"
 const NO_TOPIC_MESSAGE: &str = "the coordinator's topic cannot be created now";
 
 /// The topic of the coordinator for keys of this type, or why there is none.
-fn topic_of(
-    core: &Core,
-    key_type: i8,
-) -> Result<&'static InternalTopic, (ErrorCode, &'static str)> {
+fn topic_of(key_type: i8) -> Result<&'static InternalTopic, (ErrorCode, &'static str)> {
     match internal_topics::ALL
         .iter()
         .find(|it| it.key_type == key_type)
     {
-        Some(topic) if topic.since <= Some(core.cluster_version()) => Ok(topic),
-        _ if key_type == KEY_TRANSACTION => Err((
-            ErrorCode::TransactionalIdAuthorizationFailed,
-            TRANSACTION_MESSAGE,
-        )),
+        Some(topic) => Ok(topic),
         _ if key_type == KEY_SHARE => Err((ErrorCode::InvalidRequest, SHARE_MESSAGE)),
         _ => Err((ErrorCode::InvalidRequest, TYPE_MESSAGE)),
     }
@@ -67,7 +57,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     let decoded = arrived.decode(FindCoordinatorRequest::parse)?;
     check_entries([decoded.coordinator_keys.len()])?;
     let request = arrived.request;
-    if let Ok(topic) = topic_of(cx.core, decoded.key_type)
+    if let Ok(topic) = topic_of(decoded.key_type)
         && cx.core.image.topic_by_name(topic.name).is_none()
         && let Some(permit) = decoded
             .coordinator_keys
@@ -197,7 +187,7 @@ fn coordinator_of<'a>(
     key: &'a str,
     brokers: &'a [AdvertisedBroker],
 ) -> Coordinator<'a> {
-    let found = topic_of(core, key_type).and_then(|topic| {
+    let found = topic_of(key_type).and_then(|topic| {
         let permit = access.to(topic.resource, key);
         permit.map_err(|code| (code, code.message()))?;
         leader_of(core, core.locate(topic, key))
@@ -238,9 +228,8 @@ mod tests {
 
     #[test]
     fn only_groups_and_transactions_have_coordinators() {
-        let node = TestNode::new(1, &[]);
-        let refusal = |key_type| topic_of(&node.cores[0].host.service.core, key_type).err();
-        assert_eq!(refusal(KEY_TRANSACTION), None);
+        let refusal = |key_type| topic_of(key_type).err();
+        assert_eq!(refusal(internal_topics::TRANSACTIONS.key_type), None);
         assert_eq!(refusal(internal_topics::OFFSETS.key_type), None);
         assert!(refusal(3).is_some() && refusal(KEY_SHARE).is_some());
     }

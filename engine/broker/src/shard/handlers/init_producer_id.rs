@@ -22,8 +22,6 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
     if let Some(id) = decoded.transactional_id {
         let action = match (producer.id, producer.epoch) {
-            // A code that clients retry would keep them trying.
-            _ if !cx.core.has_transactions() => Err(ErrorCode::TransactionalIdAuthorizationFailed),
             (-1, -1) | (0.., 0..) if !id.is_empty() => Ok(Action::Init {
                 timeout_ms: decoded.transaction_timeout_ms,
                 resumes: (producer.id >= 0).then_some(producer),

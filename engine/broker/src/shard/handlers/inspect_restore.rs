@@ -1,6 +1,5 @@
 //! InspectRestore (private): what in this cluster would stop a restore. It changes nothing.
 
-use highwater_membership::version::ARCHIVE;
 use highwater_wire::inspect_restore::{
     ExistingTopic, InspectRestoreRequest, InspectRestoreResponse,
 };
@@ -15,6 +14,8 @@ use crate::parts::long_responses::names::Names;
 use crate::parts::long_responses::{Rows, Slice};
 
 const SLICE_NAMES: usize = 256;
+/// The format that this cluster writes to its bucket.
+const BUCKET_FORMAT: i8 = 2;
 /// The memory of a name beside its text.
 const NAME_BYTES: usize = 64;
 
@@ -23,9 +24,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     check_entries([names.len()])?;
 
     let request = arrived.request;
-    if let Err(error) = check_operator(cx.core.access(&request), "the cluster by a restore")
-        .and_then(|_| cx.core.image.check_can_restore())
-    {
+    if let Err(error) = check_operator(cx.core.access(&request), "the cluster by a restore") {
         let response = InspectRestoreResponse {
             error_code: error.code.code(),
             error_message: Some(&error.message),
@@ -96,11 +95,7 @@ impl Rows for ExistingTopics {
         let nodes = Vec::from_iter(image.cluster.nodes().map(|it| it.incarnation.node.0));
         let response = InspectRestoreResponse {
             obstacle: obstacle.as_ref().map(|it| &it.message[..]),
-            bucket_format: if core.cluster_version() >= ARCHIVE {
-                2
-            } else {
-                1
-            },
+            bucket_format: BUCKET_FORMAT,
             delete_retention_ms: core.node.config.delete_retention_hours as i64 * 3_600_000,
             nodes: Array::from(&nodes),
             existing_topics: Array::from(&existing),

@@ -23,7 +23,6 @@ use super::{Context, Encoded, Handled, Owners, REQUEST_ENTRIES_MAX, as_code};
 use crate::base::offline::NO_LEADER;
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
-use crate::core::format::is_newer_topic;
 use crate::core::leaders::ReplicaLists;
 use crate::owners::metadata::changes::Response;
 
@@ -305,8 +304,8 @@ fn missing_topics<'a>(
     let names: BTreeSet<&str> = topics
         .filter(|topic| topic.topic_id == TopicId::ZERO)
         .filter_map(|topic| topic.name)
-        // Only a client of its coordinator creates such a topic, since it changes the format.
-        .filter(|name| is_topic_name(name) && !is_newer_topic(name))
+        // Only a transactional producer creates the topic of transactions.
+        .filter(|name| is_topic_name(name) && *name != internal_topics::TRANSACTIONS.name)
         .filter(|name| image.topic_by_name(name).is_none())
         .collect();
     if let Some(topic) = names.iter().find_map(|name| internal_topics::named(name)) {

@@ -3,7 +3,6 @@
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_groups::Origin;
-use highwater_membership::version;
 use highwater_meta::change::{Change, ChangeError, ChangeOutcome, Changed};
 use highwater_meta::image::tiers;
 use highwater_meta::mirror::{COPIER_ID, PROMOTION_ID, Phase, Step, named_by};
@@ -68,16 +67,7 @@ pub(super) fn handle(
     arrived: &Arrived<'_>,
     request: &[u8],
 ) {
-    let cluster_version = cx.core.cluster_version();
     let problem = match serde_json::from_slice::<(String, Box<Step>)>(request) {
-        // The controller may run an earlier release.
-        _ if cluster_version < version::MIRRORS => {
-            "mirrors need a later cluster version; run `highwater cluster upgrade`".to_owned()
-        }
-        Ok((_, step)) if step.needs_accounts() && cluster_version < version::MIRROR_ACCOUNTS => {
-            "this needs cluster version 6; update all nodes and run `highwater cluster upgrade`"
-                .to_owned()
-        }
         Ok((name, step)) => {
             return owners.request_change(cx, arrived, encode, Change::Mirror(name, step));
         }

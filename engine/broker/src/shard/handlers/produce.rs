@@ -104,13 +104,10 @@ fn rejection(
 ) -> Option<ErrorCode> {
     match acks {
         None => Some(ErrorCode::InvalidRequiredAcks),
-        Some(_) => {
-            let denial = core
-                .access(request)
-                .to(ResourceType::TransactionalId, transactional_id?)
-                .err();
-            denial.or((!core.has_transactions()).then_some(ErrorCode::InvalidTxnState))
-        }
+        Some(_) => core
+            .access(request)
+            .to(ResourceType::TransactionalId, transactional_id?)
+            .err(),
     }
 }
 

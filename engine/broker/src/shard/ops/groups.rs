@@ -205,7 +205,7 @@ impl Groups {
                     in_flight: it.in_flight,
                     redeliveries: it.redeliveries,
                     archived: it.archived,
-                    removed: Some(it.removed),
+                    removed: it.removed,
                 }),
                 ..CommittedOffset::default()
             });

@@ -8,7 +8,6 @@ use highwater_membership::Change;
 use highwater_meta::change::Origin;
 use highwater_meta::image;
 use highwater_replication::{Channel, Effect};
-use highwater_store::superblock::FORMAT_VERSION_COMPACTED;
 use highwater_store::{LogId, StoreEvent};
 use highwater_tiering::host as tiers;
 
@@ -19,7 +18,6 @@ use crate::base::slab::Key;
 use crate::base::{client_state, quarantine};
 use crate::core::Core;
 use crate::core::calls::{NodeCall, Reply};
-use crate::core::format;
 use crate::owners::leader_calls;
 use crate::owners::metadata::Applied;
 use crate::owners::replicas::{leadership, reports};
@@ -169,7 +167,7 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
         }
         | StoreEvent::Compacted { .. }
         | StoreEvent::Drafted { .. } => handle_compaction_event(cx, event),
-        StoreEvent::FormatRaised(result) => format::announce(cx.core, result, cx.out),
+        StoreEvent::FormatRaised(result) => owners.metadata.node().log.format_raised(result),
         StoreEvent::LookupRead { lookup, result } => {
             read_done(owners, cx, lookup, result);
         }
@@ -236,9 +234,6 @@ fn handle_compaction_event(cx: &mut Context<'_>, event: StoreEvent) {
     let compaction = &mut cx.policies.compaction;
     if let StoreEvent::LookupRead { result, .. } = event {
         compaction.cleaner.take_read(result);
-    } else if cx.core.raised_format < FORMAT_VERSION_COMPACTED {
-        // A replica may copy a generation of a topic that is no longer compacted.
-        format::request(FORMAT_VERSION_COMPACTED, cx.out);
     }
     cx.policies.compaction.wake(cx.core, cx.out);
 }

@@ -11,7 +11,6 @@ use highwater_tiering::host::{Done, Input};
 use crate::base::message::Message;
 use crate::base::request::Request;
 use crate::owners::leader_calls;
-use crate::parts::host::Event;
 use crate::parts::queues::mail::QueueMail;
 use crate::shard::Shard;
 
@@ -65,8 +64,6 @@ impl Shard {
             Message::Call(node, envelope) => {
                 leader_calls::receive(&mut self.split(now, out).1, node, *envelope)
             }
-            Message::RaiseFormat(version) => core.store.raise_format(version),
-            Message::FormatRaised(version) => self.note_format(now, version, out),
             Message::Offline(partitions) => core.offline.learn(&partitions),
             Message::Counters(counters) => self.counter_report.add(core, *counters, out),
             Message::Replicator(mail) => {
@@ -163,12 +160,5 @@ impl Shard {
         owners.bucket.step(&mut cx, input);
         let proposals = &mut owners.bucket.proposals;
         owners.metadata.changes.resume(|| proposals.take(), cx.out);
-    }
-
-    fn note_format(&mut self, now: Now, version: Option<u32>, out: &mut Outbox<Message>) {
-        self.core.raised_format = self.core.raised_format.max(version.unwrap_or(0));
-        self.split(now, out)
-            .1
-            .notify(Event::FormatRaised(version.is_some()));
     }
 }

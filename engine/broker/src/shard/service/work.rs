@@ -44,8 +44,6 @@ pub(super) fn of_message(message: &Message) -> Work {
         | Message::Found(..)
         | Message::ChangeFor(..)
         | Message::ChangeAfter(_)
-        | Message::RaiseFormat(_)
-        | Message::FormatRaised(_)
         | Message::Offline(_)
         | Message::Adopt(_)
         | Message::Counters(_)

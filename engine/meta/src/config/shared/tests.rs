@@ -18,7 +18,7 @@ fn pairs(sets: Sets<'_>) -> Vec<(String, String)> {
 struct Log(Vec<MetadataRecord>);
 
 impl Log {
-    fn new(version: u16) -> Log {
+    fn new() -> Log {
         let topic = MetadataRecord::Topic {
             topic_id: TOPIC.0,
             name: "orders".to_owned(),
@@ -42,8 +42,7 @@ impl Log {
                 replaces,
             })
         };
-        let finalize = MetadataRecord::VersionFinalized { version };
-        Log([topic, register(1), register(2), register(3), finalize].into())
+        Log([topic, register(1), register(2), register(3)].into())
     }
 
     /// The image of a node that starts with these settings.
@@ -82,8 +81,8 @@ impl Log {
         self.set(Some(node), &[(key, value.as_deref().expect("a value"))]);
     }
 
-    fn published(version: u16) -> Log {
-        let mut log = Log::new(version);
+    fn published() -> Log {
+        let mut log = Log::new();
         (1..=3).for_each(|node| log.publish(node, &[]));
         log
     }
@@ -104,30 +103,28 @@ fn a_mistake_on_one_node_changes_nothing_and_is_reported() {
         ("producer.id.expiration.ms", "1"),
         ("default.replication.factor", "1"),
     ];
-    for version in [3, 4] {
-        let mut log = Log::published(version);
-        let before_publishing = log.image(2, &mistakes);
-        log.publish(2, &mistakes);
-        for image in [
-            before_publishing,
-            log.image(2, &mistakes),
-            log.image(3, &[]),
-        ] {
-            let (config, shared) = (&image.topic(TOPIC).expect("created").config, image.shared());
-            assert_eq!(config.log_config(), TopicConfig::default().log_config());
-            assert!(!config.allows_unclean());
-            assert_eq!(shared.offsets_retention_ms(), WEEK_MS as u64);
-            assert_eq!(shared.producer_id_expiration_ms(), 86_400_000);
-            assert_eq!(shared.replication_factor(3), 3);
-            assert_eq!(shared.differences().len(), mistakes.len());
-        }
+    let mut log = Log::published();
+    let before_publishing = log.image(2, &mistakes);
+    log.publish(2, &mistakes);
+    for image in [
+        before_publishing,
+        log.image(2, &mistakes),
+        log.image(3, &[]),
+    ] {
+        let (config, shared) = (&image.topic(TOPIC).expect("created").config, image.shared());
+        assert_eq!(config.log_config(), TopicConfig::default().log_config());
+        assert!(!config.allows_unclean());
+        assert_eq!(shared.offsets_retention_ms(), WEEK_MS as u64);
+        assert_eq!(shared.producer_id_expiration_ms(), 86_400_000);
+        assert_eq!(shared.replication_factor(3), 3);
+        assert_eq!(shared.differences().len(), mistakes.len());
     }
 }
 
 #[test]
 fn a_node_that_lacks_the_others_settings_follows_them() {
     let safer = [("log.cleanup.policy", ""), ("min.insync.replicas", "3")];
-    let mut log = Log::new(4);
+    let mut log = Log::new();
     log.publish(1, &safer);
     let image = log.image(2, &[]);
     assert_eq!(
@@ -143,7 +140,7 @@ fn a_node_that_lacks_the_others_settings_follows_them() {
 
 #[test]
 fn a_rolling_restart_shortens_retention_with_the_last_node() {
-    let (mut log, shorter) = (Log::published(4), [("log.retention.ms", "5")]);
+    let (mut log, shorter) = (Log::published(), [("log.retention.ms", "5")]);
     for (node, expected) in [(1, WEEK_MS), (2, WEEK_MS), (3, 5)] {
         log.publish(node, &shorter);
         assert_eq!(retention_ms(&log.image(1, &shorter)), expected);
@@ -153,27 +150,24 @@ fn a_rolling_restart_shortens_retention_with_the_last_node() {
 
 #[test]
 fn a_setting_for_all_brokers_applies_at_once_and_one_for_a_single_broker_does_not() {
-    for mut log in [Log::new(3), Log::published(3), Log::published(4)] {
-        log.set(Some(2), &[("log.retention.ms", "5")]);
-        assert_eq!(retention_ms(&log.image(2, &[])), WEEK_MS);
-        log.set(None, &[("log.retention.ms", "7")]);
-        assert_eq!(retention_ms(&log.image(2, &[])), 7);
-    }
+    let mut log = Log::published();
+    log.set(Some(2), &[("log.retention.ms", "5")]);
+    assert_eq!(retention_ms(&log.image(2, &[])), WEEK_MS);
+    log.set(None, &[("log.retention.ms", "7")]);
+    assert_eq!(retention_ms(&log.image(2, &[])), 7);
 }
 
 #[test]
 fn nothing_is_deleted_until_a_second_node_has_published() {
-    let (mut log, short) = (Log::new(4), [("log.retention.ms", "5")]);
+    let (mut log, short) = (Log::new(), [("log.retention.ms", "5")]);
     assert_eq!(retention_ms(&log.image(1, &short)), -1);
     log.publish(2, &short);
     assert_eq!(retention_ms(&log.image(1, &short)), 5);
-    let among_earlier_releases = Log::new(3).image(1, &short);
-    assert_eq!(retention_ms(&among_earlier_releases), 5);
 }
 
 #[test]
 fn a_removed_node_stops_counting_and_a_snapshot_keeps_the_others() {
-    let mut log = Log::published(4);
+    let mut log = Log::published();
     log.publish(3, &[("log.retention.ms", "-1")]);
     let from_snapshot = Log(log.image(1, &[]).snapshot());
     assert_eq!(retention_ms(&from_snapshot.image(1, &[])), -1);
@@ -188,7 +182,7 @@ fn a_removed_node_stops_counting_and_a_snapshot_keeps_the_others() {
 
 #[test]
 fn malformed_published_values_are_ignored() {
-    let mut log = Log::published(4);
+    let mut log = Log::published();
     log.set(
         Some(2),
         &[(PUBLISHED, "=;;log.retention.ms=soon;log.retention.bytes")],
@@ -205,7 +199,7 @@ fn the_strictest_mode_of_any_file_applies_until_the_last_one_changes() {
             image.mode_conflict().unwrap_or_default(),
         )
     };
-    let mut log = Log::published(4);
+    let mut log = Log::published();
     assert_eq!(seen(log.image(3, &[])), ("off", String::new()));
     log.publish(1, &strict);
     log.publish(2, &[("authorization_mode", "audit")]);

@@ -8,13 +8,6 @@ use super::{TopicConfig, TopicConfigError, keys};
 /// The name of the floor's key.
 pub const RETENTION_FLOOR: &str = keys::RETENTION_FLOOR_MS.name;
 
-/// Whether an override protects records in a way that releases before cluster version 6 would ignore.
-#[must_use]
-pub fn protects_records(key: &str, value: &str) -> bool {
-    key == RETENTION_FLOOR && value != "0"
-        || key == super::MIRROR_LOCAL_KEYS_NAME && !value.is_empty()
-}
-
 /// The limits that a change of settings makes stricter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tightening {

@@ -4,7 +4,6 @@ use highwater_base::ErrorCode;
 
 use crate::change::{ChangeError, ChangeOutcome, ConfigChange, ConfigTarget};
 use crate::config::topic::KEYS;
-use crate::controller::configure::check_version;
 use crate::controller::refuse;
 use crate::image::{Image, Topic};
 use crate::mirror::Definition;
@@ -23,27 +22,11 @@ fn configured(topic: &Topic, overrides: Settings) -> Option<MetadataRecord> {
     })
 }
 
-fn add_keys(overrides: &mut Settings, keys: &[&str], image: &Image) -> Result<(), ChangeError> {
-    if check_version(LOCAL_KEYS, &keys.join(","), image).is_err() {
-        let message = format!(
-            "the mirror would overwrite {}; for a copy with settings of its own, update all nodes and \
-             run `highwater cluster upgrade`",
-            keys.join(", ")
-        );
-        return refuse(ErrorCode::PolicyViolation, message);
-    }
-    make_local(overrides, keys);
-    Ok(())
-}
-
 /// A topic that existed before its mirror keeps its retention, and so its history.
-pub(super) fn keep_retention(
-    topic: &Topic,
-    image: &Image,
-) -> Result<Option<MetadataRecord>, ChangeError> {
+pub(super) fn keep_retention(topic: &Topic) -> Option<MetadataRecord> {
     let mut overrides = overrides_of(topic);
-    add_keys(&mut overrides, &RETENTION_KEYS, image)?;
-    Ok(configured(topic, overrides))
+    make_local(&mut overrides, &RETENTION_KEYS);
+    configured(topic, overrides)
 }
 
 /// A released topic has no source any more, so it needs no list.
@@ -59,7 +42,6 @@ fn keep_change(
     topic: &Topic,
     change: &ConfigChange,
     mut wanted: Settings,
-    image: &Image,
 ) -> Result<Settings, ChangeError> {
     let former = overrides_of(topic);
     let is_named = |key: &str| change.operations.iter().any(|(name, ..)| name == key);
@@ -83,7 +65,7 @@ fn keep_change(
         wanted.insert(LOCAL_KEYS.into(), list.clone());
     }
     if !keys.is_empty() {
-        add_keys(&mut wanted, &keys, image)?;
+        make_local(&mut wanted, &keys);
     }
     Ok(wanted)
 }
@@ -107,7 +89,7 @@ pub(in crate::controller) fn keep_changes_of_copies(
             && let Some(mirror) = image.mirrors.definition_of(name)
             && let Some(topic) = image.topic_by_name(name)
         {
-            match keep_change(mirror, topic, change, config.drain(..).collect(), image) {
+            match keep_change(mirror, topic, change, config.drain(..).collect()) {
                 Ok(overrides) => config.extend(overrides),
                 Err(error) => *result = Err(error),
             }

@@ -1,5 +1,4 @@
 use highwater_base::DiskId;
-use highwater_membership::version::CORE_RANGES;
 use highwater_membership::{Record, Registration, SlotKinds};
 
 use super::*;
@@ -303,20 +302,30 @@ fn settings_of_a_broker_of_a_cluster_reach_that_broker() {
 }
 
 #[test]
-fn only_partitions_created_after_the_upgrade_get_range_slots() {
+fn stored_partitions_keep_their_modulo_slots_and_new_ones_get_range_slots() {
     let (mut controller, mut image) = cluster_of(3);
     let slots = |image: &Image, name| {
         let topic = image.topic_by_name(name).expect("created");
         [0, 1, 2, 3].map(|it| image.core_slot(topic, it).expect("placed"))
     };
-    image.apply(&MetadataRecord::VersionFinalized {
-        version: CORE_RANGES - 1,
+    let stored = [0, 0, 0, 1].map(|core_slot| PlacedPartition {
+        nodes: [1, 2, 3].into_iter().collect(),
+        core_slot,
     });
-    run(&mut controller, &mut image, create("old", 3, &[]));
-    assert_eq!(image.cluster.slot_kinds(), SlotKinds::Modulo);
-    image.apply(&MetadataRecord::VersionFinalized {
-        version: CORE_RANGES,
+    image.apply(&MetadataRecord::Replicas {
+        topic_id: [7; 16],
+        first: 0,
+        min_insync: 2,
+        partitions: stored.into_iter().collect(),
     });
+    image.apply(&MetadataRecord::Topic {
+        topic_id: [7; 16],
+        name: "old".to_owned(),
+        partitions: 4,
+        core_slot_base: 0,
+        config: Vec::new(),
+    });
+
     run(&mut controller, &mut image, create("new", 3, &[]));
     assert_eq!(slots(&image, "old"), [0, 0, 0, 1]);
     assert_eq!(slots(&image, "new").map(|slot| slot >> 31), [1; 4]);

@@ -1,7 +1,6 @@
 //! The rules of the retention floor.
 
 use super::*;
-use crate::record::NodeRegistration;
 
 const OK: ErrorCode = ErrorCode::None;
 const REJECTED: ErrorCode = ErrorCode::PolicyViolation;
@@ -143,26 +142,4 @@ fn a_leader_that_has_missed_the_floor_deletes_nothing() {
             "{floor_ms}"
         );
     }
-}
-
-#[test]
-fn a_cluster_of_an_earlier_version_takes_no_floor() {
-    let mut site = Site::with("");
-    site.image.apply(&MetadataRecord::NodeRegistered(Box::new(
-        NodeRegistration {
-            node_id: 1,
-            disk_id: [1; 16],
-            starts: 1,
-            cores: 2,
-            rack: None,
-            address: "127.0.0.1:9093".to_owned(),
-            client_host: "127.0.0.1".to_owned(),
-            client_port: 9092,
-            replaces: None,
-        },
-    )));
-    assert_eq!(
-        site.as_client("retention.floor.ms=1d"),
-        ErrorCode::InvalidConfig
-    );
 }

@@ -227,7 +227,7 @@ impl Leader {
             Verdict::Stranded if is_accepted => Verdict::Conflicts(start),
             other => other,
         };
-        if verdict == Verdict::Short && self.settings.has_history {
+        if verdict == Verdict::Short {
             self.close(cx.prng);
             self.coverage = Coverage::Short { bucket_end: end };
             // `Tiering::resume` ends this wait.
@@ -239,7 +239,7 @@ impl Leader {
             Verdict::Agrees | Verdict::Outdated => Coverage::Complete,
             _ => Coverage::Unknown,
         };
-        if verdict == Verdict::Stranded && self.settings.has_history {
+        if verdict == Verdict::Stranded {
             cx.out.push(Output::Freeze(log));
             cx.holds.begin(cx.store, log);
         } else {
@@ -427,9 +427,6 @@ impl Leader {
                 end - 1
             ),
         };
-        if !self.settings.has_history {
-            problem += ", but run `highwater cluster upgrade` first";
-        }
         if self.has_unused_acceptance() && self.is_acceptance_outdated() {
             problem +=
                 ". The last acceptance is void, because another cluster has written there since";

@@ -12,7 +12,7 @@ use highwater_security::acl::Operation::{
 use highwater_security::acl::{CLUSTER, ResourceType};
 use highwater_security::authorizer::Mode;
 
-use super::{Checked, check_can_own, is_super_user};
+use super::{Checked, is_super_user};
 use crate::core::access::Access;
 use crate::core::access::delegation::{ALTER_CLUSTER, Right, has_rights};
 
@@ -77,9 +77,7 @@ pub(super) fn check_has_owner(access: Access<'_>) -> Result<(), ChangeError> {
     if !is_unknown || access.mode() != Mode::Enforce || mutant("D07") {
         return Ok(());
     }
-    let message = format!(
-        "a mirror without an owner copies no ACLs, roles or quotas; at cluster version 6, {TAKE_OVER}"
-    );
+    let message = format!("a mirror without an owner copies no ACLs, roles or quotas; {TAKE_OVER}");
     Err(ChangeError::new(
         ErrorCode::ClusterAuthorizationFailed,
         message,
@@ -150,7 +148,6 @@ fn on_all_copies(access: Access<'_>, mirror: &str) -> Result<(), ChangeError> {
 }
 
 fn check_definition(access: Access<'_>, definition: &Definition) -> Result<(), ChangeError> {
-    check_can_own(access, "a mirror")?;
     if definition.quotas {
         require(access, (AlterConfigs, (ResourceType::Cluster, CLUSTER)))?;
     }
