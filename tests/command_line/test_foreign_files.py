@@ -48,6 +48,24 @@ def test_produce_reads_the_json_of_kcat_rpk_and_consume(args: Namespace) -> None
         assert not warning and "CR alone" in shell.run("highwater produce t < mac")[1]
 
 
+def test_a_file_in_another_encoding_is_rejected_with_its_name_and_line(args: Namespace) -> None:
+    with on_a_node(args) as (shell, _):
+        shell.run("highwater topic create t -p 1")
+        for command, text, code in (
+            ("produce t -m a -F", "acks=all\nclient.id=bär\n", 2),
+            ("group reset-offsets bär --from-file", "g,t,0,0\nbär,t,0,0\n", 2),
+            ("partition move --from-file", '{"version": 1,\n"partitions": ["bär"]}\n', 2),
+            ("serve --check -c", "cores = 1\n# bär\n", 1),
+            ("produce t --json", '[\n{"value": "bär"}]\n', 1),
+        ):
+            for encoding, line in (("latin-1", 2), ("utf-16-le", 1), ("utf-16-be", 1)):
+                (shell.directory / "saved").write_bytes(text.encode(encoding))
+                error = shell.run(f"highwater {command} saved", code)[1]
+                assert f"saved: line {line}" in error, (command, encoding, error)
+                assert "as UTF-8" in error, (command, encoding, error)
+        assert "no record" in shell.run("highwater consume t -o :end", code=3)[1]
+
+
 def test_an_export_of_several_groups_resets_the_named_one(args: Namespace) -> None:
     with on_a_node(args, ["offsets_topic_partitions=1"]) as (shell, _):
         shell.run("highwater topic create t -p 1; seq 9 | highwater produce t")

@@ -27,8 +27,8 @@ def test_a_setting_counts_in_every_place_and_the_nearest_wins(args: Namespace) -
         shell.run("highwater topic create t && highwater produce t -m first")
         records = """printf '{"value":"aborted"}\\n{\\n'"""
         shell.run(f"! {records} | highwater produce t --json --transactional-id x")
-        latin_1 = b"# f\xfcr\risolation.level=READ_COMMITTED\rcheck.crcs=true\r"
-        (shell.directory / "c").write_bytes(latin_1)
+        text = "# für\risolation.level=READ_COMMITTED\rcheck.crcs=true\r"
+        (shell.directory / "c").write_bytes(text.encode())
         (shell.directory / "u").write_text("isolation.level=read_uncommitted\n")
         shell.run("highwater profile create p -b $HIGHWATER_BOOTSTRAP_SERVER --command-config=~/c")
         for flags in ("-F c", "--command-config c", "--profile p", "--command-config u -F c"):

@@ -27,6 +27,7 @@ pub mod record_json;
 pub mod schemas;
 mod settings;
 pub mod text_file;
+pub mod text_stream;
 pub mod time_range;
 pub mod timeline;
 pub mod watch;

@@ -77,10 +77,8 @@ pub fn no_object(error: &serde_json::Error) -> String {
 
 /// Reads one object.
 pub fn parse(bytes: &[u8]) -> Result<JsonRecord, String> {
-    // Editors on Windows begin a file with a byte order mark (RFC 8259, section 8.1).
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-    match std::str::from_utf8(bytes) {
-        Ok(text) => record_of(serde_json::from_str(text).map_err(|it| no_object(&it))?),
+    match highwater_base::text::decode(bytes) {
+        Ok(text) => record_of(serde_json::from_str(&text).map_err(|it| no_object(&it))?),
         Err(_) => parse_binary(bytes).ok_or_else(|| {
             "invalid UTF-8; save the input as UTF-8, and put binary data into value_base64"
                 .to_owned()

@@ -1,13 +1,14 @@
 //! Properties of the readers of input files that hold for any bytes.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 
 use highwater_client::file;
 
 use crate::group::offsets_file;
 use crate::partition::moves_file;
 use crate::produce::json_stream::{JsonStream, Part};
-use highwater_cli_base::record_json;
+use highwater_cli_base::{record_json, text_stream};
 
 /// A valid file for each reader.
 pub const SAMPLES: [&str; 3] = [
@@ -38,7 +39,10 @@ pub fn read_as_every_file(bytes: &[u8]) -> [bool; 3] {
 fn records(bytes: &[u8], piece_bytes: usize) -> Result<Vec<Vec<u8>>, u64> {
     let mut stream = JsonStream::new();
     let mut found = Vec::new();
-    for piece in bytes.chunks(piece_bytes).map(Some).chain([None]) {
+    let mut text = Vec::new();
+    let decoded = text_stream::as_utf8(bytes).and_then(|mut it| it.read_to_end(&mut text));
+    let end = decoded.is_ok().then_some(None);
+    for piece in text.chunks(piece_bytes).map(Some).chain(end) {
         stream.push(piece);
         while let Some(Part { line, object }) = stream.next_object() {
             let object = object.map_err(|_| line)?;
@@ -46,7 +50,7 @@ fn records(bytes: &[u8], piece_bytes: usize) -> Result<Vec<Vec<u8>>, u64> {
             found.push(object.to_vec());
         }
     }
-    Ok(found)
+    decoded.map(|_| found).map_err(|_| stream.line())
 }
 
 #[cfg(test)]

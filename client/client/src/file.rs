@@ -51,17 +51,8 @@ pub fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
 /// # Errors
 /// A line is not text.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    // A byte order mark overrides the encoding.
-    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let is_binary = |line: &str| line.contains(['\0', char::REPLACEMENT_CHARACTER]);
-    match text.lines().position(is_binary) {
-        Some(at) => Err(format!(
-            "line {} is not valid text; save the file as UTF-8",
-            at + 1
-        )),
-        None => Ok(text),
-    }
+    let text = highwater_base::text::decode(bytes).map_err(|why| why.to_string())?;
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 #[cfg(test)]

@@ -220,13 +220,9 @@ impl Catalog {
                 .into());
             }
         };
-        let encoded = str::from_utf8(json).map_err(crate::reason).and_then(|it| {
-            loaded.schema.encode(
-                it.trim_start_matches('\u{feff}').trim(),
-                id,
-                message.as_deref(),
-            )
-        });
+        let json = highwater_base::text::decode(json)
+            .map_err(|_| "invalid UTF-8; save the input as UTF-8".to_owned())?;
+        let encoded = loaded.schema.encode(json.trim(), id, message.as_deref());
         Ok(encoded.map_err(|why| format!("it does not fit schema {place}: {why}"))?)
     }
 }

@@ -21,6 +21,7 @@ pub mod mutants;
 pub mod partitioning;
 pub mod prng;
 pub mod record_batch;
+pub mod text;
 pub mod time;
 pub mod transaction;
 pub mod volume;

@@ -52,8 +52,9 @@ impl ClusterFile {
             Err(DiskError::NotFound) => return Ok(None),
             got => got.map_err(|error| unreadable(error.to_string()))?,
         };
-        let text = std::str::from_utf8(&bytes).map_err(|error| unreadable(error.to_string()))?;
-        let file = toml::from_str(text).map_err(|error| unreadable(error.message().to_owned()))?;
+        let text =
+            highwater_base::text::decode(&bytes).map_err(|error| unreadable(error.to_string()))?;
+        let file = toml::from_str(&text).map_err(|error| unreadable(error.message().to_owned()))?;
         Ok(Some(file))
     }
 

@@ -114,7 +114,7 @@ fn read(path: &Path) -> Result<ConfigFile, ConfigError> {
             "configuration file {shown} cannot be read: {error}"
         ))
     })?;
-    let mut file = ConfigFile::decode(path.to_owned(), bytes)?;
+    let mut file = ConfigFile::decode(path.to_owned(), &bytes)?;
     // TOML has no line that ends in CR alone.
     file.text = file.text.replace("\r\n", "\n").replace('\r', "\n");
     Ok(file)

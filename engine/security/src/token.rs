@@ -94,9 +94,9 @@ impl TokenVerifier {
     /// # Errors
     /// The set has no usable key; the previous ones stay.
     pub fn set_keys(&self, json: &[u8]) -> Result<(), String> {
-        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+        let json = highwater_base::text::decode(json).map_err(|why| why.to_string())?;
         let set: Value =
-            serde_json::from_slice(json).map_err(|error| format!("it is not JSON: {error}"))?;
+            serde_json::from_str(&json).map_err(|error| format!("it is not JSON: {error}"))?;
         if let Some(url) = set["jwks_uri"].as_str().filter(|_| set["keys"].is_null()) {
             return Err(format!(
                 "it is a discovery document; set oauth_keys to its jwks_uri, {url:?}"
@@ -259,5 +259,27 @@ impl Issuers {
             return Err(OTHER_IDENTITY.into());
         }
         Ok(self.holder(issuer, &claims, now_ms)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_set_is_utf8_or_has_a_byte_order_mark() {
+        let x = "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo";
+        let set = format!(r#"{{"keys": [{{"kty": "OKP", "crv": "Ed25519", "x": "{x}"}}]}}"#);
+        let marked = format!("\u{feff}{set}");
+        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let read = |bytes: &[u8]| TokenVerifier::default().set_keys(bytes);
+
+        assert_eq!(read(marked.as_bytes()), Ok(()));
+        assert_eq!(read(&utf16), Ok(()));
+        assert!(
+            read(&utf16[2..])
+                .expect_err("no mark")
+                .starts_with("line 1 ")
+        );
     }
 }

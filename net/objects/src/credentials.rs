@@ -1,6 +1,6 @@
 //! The one source of keys that `tier_credentials` names. No source falls back to another.
 
-use std::fmt::Debug;
+use std::fmt::{Debug, Display};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ impl<K, const N: usize> KeyFormat<K, N> {
     /// Reads `NAME=VALUE` lines. An error has no text of the file.
     pub fn parse(&self, text: &str) -> Result<K, String> {
         let mut values = [const { None }; N];
-        let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']);
+        let lines = text.split(['\n', '\r']);
         for (name, value) in lines.filter_map(|line| line.split_once('=')) {
             let name = name.trim().trim_start_matches("export ").trim();
             let value = value.trim().trim_matches(['"', '\'']);
@@ -94,13 +94,11 @@ pub(crate) fn is_header_value(text: &str) -> bool {
 
 /// The text of the file that a setting names, without a byte order mark or surrounding blanks.
 pub(crate) fn read_text(setting: &str, path: &Path) -> Result<String, String> {
-    match std::fs::read_to_string(path) {
-        Ok(text) => Ok(text.trim_start_matches('\u{feff}').trim().to_owned()),
-        Err(error) => Err(format!(
-            "{setting}: {} cannot be read as UTF-8 text: {error}",
-            path.display()
-        )),
-    }
+    let unreadable =
+        |why: &dyn Display| format!("{setting}: {} cannot be read: {why}", path.display());
+    let bytes = std::fs::read(path).map_err(|why| unreadable(&why))?;
+    let text = highwater_base::text::decode(&bytes).map_err(|why| unreadable(&why))?;
+    Ok(text.trim().to_owned())
 }
 
 /// The error of a request for which there are no keys.

@@ -6,10 +6,11 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
+use highwater_base::text::{self, NotText};
 use zeroize::Zeroizing;
 
 use crate::aws_lc;
-use crate::pem::Pem;
+use crate::pem::{CONVERT, Pem};
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 /// JKS and JCEKS.
@@ -66,6 +67,11 @@ impl KeyStore {
         }
     }
 
+    /// The file as text, which is erased after use like its bytes.
+    pub(crate) fn text(&self) -> Result<Zeroizing<String>, NotText> {
+        text::decode(&self.bytes).map(|it| Zeroizing::new(it.into_owned()))
+    }
+
     /// `setting` is where the password comes from, for messages.
     ///
     /// # Errors
@@ -107,12 +113,14 @@ impl KeyStore {
             };
             return Ok(Pem::new(&self.origin, &text.map_err(explain)?));
         }
-        let text = String::from_utf8_lossy(&self.bytes);
+        let text = self
+            .text()
+            .map_err(|why| format!("{self:?} is not PEM: {why}, or {CONVERT}"))?;
         let pem = Pem::new(&self.origin, &text);
-        let encrypted = match &*text {
+        let encrypted = match text.as_str() {
             // A file with an encrypted key can serve as a trust file without its password.
             _ if password.is_empty() => return Ok(pem),
-            text if text.contains("DEK-Info") => text.trim_start_matches('\u{feff}'),
+            text if text.contains("DEK-Info") => text,
             text if text.contains("ENCRYPTED PRIVATE KEY") => &pem.wrapped(),
             _ => return Ok(pem),
         };
@@ -122,5 +130,31 @@ impl KeyStore {
                 .filter_map(|it| it.get(it.find("-----BEGIN CERTIFICATE")?..)),
         );
         Ok(Pem::new(&self.origin, &plain))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "-----BEGIN CERTIFICATE-----\r\nAQID\r\n-----END CERTIFICATE-----\r\n";
+
+    #[test]
+    fn pem_is_read_after_any_byte_order_mark() {
+        let marked = format!("\u{feff}{TEXT}");
+        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [marked.as_bytes(), &utf16] {
+            let pem = KeyStore::new("ca.pem", bytes).open(b"", "").expect("PEM");
+            assert_eq!(pem.certificates(), Ok(vec![vec![1, 2, 3].into()]));
+        }
+    }
+
+    #[test]
+    fn pem_in_another_encoding_is_rejected_with_its_line() {
+        let bytes = [TEXT.as_bytes(), b"# M\xfcller"].concat();
+        let error = KeyStore::new("ca.pem", &bytes)
+            .open(b"", "")
+            .expect_err("Latin-1");
+        assert!(error.starts_with("ca.pem is not PEM: line 4 "), "{error}");
     }
 }

@@ -109,15 +109,12 @@ impl KeyFiles {
         } else {
             "tls"
         };
+        let setting = format!("{prefix}_{kind}_password_file");
         let text = password
-            .bytes
-            .strip_prefix("\u{feff}".as_bytes())
-            .unwrap_or(&password.bytes);
-        let line = text
-            .split(|it| b"\r\n".contains(it))
-            .next()
-            .unwrap_or_default();
-        store.open(line, &format!("{prefix}_{kind}_password_file"))
+            .text()
+            .map_err(|why| format!("{setting}: {password:?}: {why}"))?;
+        let line = text.split(['\r', '\n']).next().unwrap_or_default();
+        store.open(line.as_bytes(), &setting)
     }
 
     fn identity(&self, contents: &Contents, now_s: i64) -> Result<Identity, String> {

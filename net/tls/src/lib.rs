@@ -30,18 +30,11 @@ mod version_1;
 
 use std::sync::Arc;
 
-#[cfg(feature = "server")]
 use highwater_base::mutants::mutant;
 
 pub use client::ClientTls;
 pub use policy::TlsPolicy;
 pub use session::{ENCRYPTED_BYTES_MAX, KeyWear, PLAINTEXT_BYTES_MAX, Session};
-
-/// A build for clients has no mutants.
-#[cfg(not(feature = "server"))]
-fn mutant(_id: &str) -> bool {
-    false
-}
 
 /// The cryptography for every use of rustls. AES-128 comes first, because it is the fastest.
 #[must_use]

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use crate::key_store::KeyStore;
 use crate::version_1::as_version_3;
 
-const CONVERT: &str = "use PEM or PKCS #12, or convert DER with `openssl`";
+pub(crate) const CONVERT: &str = "use PEM or PKCS #12, or convert DER with `openssl`";
 
 /// PEM text, and where it comes from.
 #[derive(Clone, PartialEq, Eq)]
@@ -70,9 +70,9 @@ impl Pem {
     /// There is no certificate, or an incomplete one.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
         match Result::<Vec<_>, _>::from_iter(CertificateDer::pem_slice_iter(self.text.as_bytes())) {
-            Ok(found) if found.is_empty() => Err(format!(
-                "{self:?} has no PEM certificate in UTF-8; {CONVERT}"
-            )),
+            Ok(found) if found.is_empty() => {
+                Err(format!("{self:?} has no PEM certificate; {CONVERT}"))
+            }
             found => found.map_err(|_| format!("{self:?} is truncated or corrupt")),
         }
     }
@@ -87,7 +87,7 @@ impl Pem {
                 "{key:?} is encrypted; set ssl.key.password, or on a node its \
                      tls_key_password_file or peer_key_password_file"
             ),
-            false => format!("{key:?} has no complete PEM private key in UTF-8; {CONVERT}"),
+            false => format!("{key:?} has no complete PEM private key; {CONVERT}"),
         })?;
         let chain = self.certificates()?;
         let first = vec![as_version_3(&chain[0]).into_owned()];

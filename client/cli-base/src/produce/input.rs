@@ -8,6 +8,8 @@ use std::io::{self, Read};
 
 use tokio::sync::mpsc;
 
+use crate::text_stream;
+
 const READ_BYTES: usize = 256 * 1024;
 /// Pieces that were read and not taken; the thread waits then.
 const PIECES_WAITING_MAX: usize = 4;
@@ -24,9 +26,27 @@ impl Input {
     /// # Errors
     /// The system has no thread to give.
     pub fn read_from(source: impl Read + Send + 'static) -> io::Result<Input> {
+        Input::start(move |pieces| read_all(source, pieces))
+    }
+
+    /// Begins to read text, which arrives as [`text_stream::as_utf8`] returns it.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn read_text_from(source: impl Read + Send + 'static) -> io::Result<Input> {
+        Input::start(move |pieces| match text_stream::as_utf8(source) {
+            Ok(text) => read_all(text, pieces),
+            // The send fails only if the command has ended.
+            Err(error) => drop(pieces.blocking_send(Err(error))),
+        })
+    }
+
+    fn start(
+        read: impl FnOnce(&mpsc::Sender<io::Result<Vec<u8>>>) + Send + 'static,
+    ) -> io::Result<Input> {
         let (sender, pieces) = mpsc::channel(PIECES_WAITING_MAX);
         let named = std::thread::Builder::new().name("input".to_string());
-        named.spawn(move || read_all(source, &sender))?;
+        named.spawn(move || read(&sender))?;
         Ok(Input { pieces })
     }
 

@@ -1,30 +1,18 @@
 //! Divides the input of `produce` into JSON values, wherever its lines end.
 //!
-//! Objects may be indented, and may be the elements of a list. The input is UTF-8, or UTF-16 with a byte
-//! order mark, as Windows PowerShell redirects it.
+//! Objects may be indented, and may be the elements of a list. The input has passed
+//! [`crate::text_stream`], and the parser of each value checks that it is UTF-8.
 
 mod scan;
 
-use encoding_rs::{Decoder, DecoderResult, Encoding};
 use serde::de::IgnoredAny;
 
 use self::scan::Scan;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-enum Decoding {
-    /// Fewer than two bytes have come.
-    Undecided,
-    /// The bytes pass unchecked, because kcat prints binary data as it is.
-    Utf8,
-    Utf16(Box<Decoder>),
-    /// The input is invalid after the text that was decoded.
-    Failed,
-}
-
 /// One input. `push` adds its pieces, and `next_object` takes the objects that are complete.
 pub struct JsonStream {
-    decoding: Decoding,
     text: Vec<u8>,
     /// The bytes of `text` that are taken.
     taken: usize,
@@ -56,7 +44,6 @@ impl Default for JsonStream {
 impl JsonStream {
     pub fn new() -> JsonStream {
         JsonStream {
-            decoding: Decoding::Undecided,
             text: Vec::new(),
             taken: 0,
             line_ends: 0,
@@ -81,32 +68,7 @@ impl JsonStream {
     pub fn push(&mut self, piece: Option<&[u8]>) {
         self.text.drain(..std::mem::take(&mut self.taken));
         self.has_ended = piece.is_none();
-        let piece = piece.unwrap_or_default();
-        match &mut self.decoding {
-            Decoding::Undecided => {
-                self.text.extend_from_slice(piece);
-                if let Some(first) = self.text.get(..2) {
-                    self.decoding =
-                        Encoding::for_bom(first).map_or(Decoding::Utf8, |(utf16, _)| {
-                            Decoding::Utf16(Box::new(utf16.new_decoder_with_bom_removal()))
-                        });
-                    let start = std::mem::take(&mut self.text);
-                    self.push(Some(&start));
-                }
-            }
-            Decoding::Utf8 => self.text.extend_from_slice(piece),
-            Decoding::Utf16(decoder) => {
-                let bytes_max = decoder.max_utf8_buffer_length_without_replacement(piece.len());
-                let mut text = String::with_capacity(bytes_max.expect("a piece is small"));
-                let (result, _) =
-                    decoder.decode_to_string_without_replacement(piece, &mut text, self.has_ended);
-                self.text.extend_from_slice(text.as_bytes());
-                if result != DecoderResult::InputEmpty {
-                    self.decoding = Decoding::Failed;
-                }
-            }
-            Decoding::Failed => {}
-        }
+        self.text.extend_from_slice(piece.unwrap_or_default());
     }
 
     /// The bytes that wait for the end of their object.
@@ -121,14 +83,10 @@ impl JsonStream {
 
     /// `None` if more input is needed, or all is taken. Nothing can be read after an error.
     pub fn next_object(&mut self) -> Option<Part<'_>> {
-        if matches!(self.decoding, Decoding::Undecided) && !self.has_ended {
-            return None;
-        }
         self.skip_separators();
         let (line, start) = (self.line(), self.taken);
         let rest = &self.text[start..];
-        let is_cut = matches!(self.decoding, Decoding::Failed);
-        let is_last = self.has_ended && !is_cut;
+        let is_last = self.has_ended;
 
         // An unclosed object would swallow all later ones. Checking at each doubling keeps the time linear.
         let mut is_invalid = || {
@@ -143,20 +101,17 @@ impl JsonStream {
             .length(rest)
             .or_else(|| (is_last || is_invalid()).then_some(rest.len()));
 
-        let why = match length {
+        let object = match length {
             Some(length @ 1..) => {
                 self.take(length);
-                let object = Ok(&self.text[start..start + length]);
-                return Some(Part { line, object });
+                Ok(&self.text[start..start + length])
             }
-            _ if is_cut => "invalid UTF-16; save the input as UTF-8".to_owned(),
-            _ if is_last && self.is_in_list => "the input ends before the ] of its list".to_owned(),
+            _ if is_last && self.is_in_list => {
+                Err("the input ends before the ] of its list".to_owned())
+            }
             _ => return None,
         };
-        Some(Part {
-            line,
-            object: Err(why),
-        })
+        Some(Part { line, object })
     }
 
     /// Joined files have a byte order mark each.
@@ -201,15 +156,20 @@ fn cannot_be_completed(start: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+
     use highwater_base::prng::Prng;
 
     use super::*;
-    use crate::record_json;
+    use crate::{record_json, text_stream};
 
     /// The line and value of each record, up to the first error.
     fn read(input: &[u8], piece_bytes: usize) -> Vec<(u64, Result<String, String>)> {
         let (mut stream, mut found) = (JsonStream::new(), Vec::new());
-        for piece in input.chunks(piece_bytes).map(Some).chain([None]) {
+        let mut text = Vec::new();
+        let decoded = text_stream::as_utf8(input).and_then(|mut it| it.read_to_end(&mut text));
+        let end = decoded.is_ok().then_some(None);
+        for piece in text.chunks(piece_bytes).map(Some).chain(end) {
             stream.push(piece);
             while let Some(Part { line, object }) = stream.next_object() {
                 let value = object
@@ -224,6 +184,11 @@ mod tests {
                 }
             }
         }
+        found.extend(
+            decoded
+                .err()
+                .map(|why| (stream.line(), Err(why.to_string()))),
+        );
         found
     }
 
@@ -278,6 +243,12 @@ mod tests {
             (after("]"), "no JSON object"),
             (after("["), "the ] of its list"),
             (odd, "invalid UTF-16"),
+            (after("{\0}\0"), "save the input as UTF-8"),
+            (after("\0{\0}"), "save the input as UTF-8"),
+            (
+                [&after("")[..], b"{\"value\": \"\xe4\"}"].concat(),
+                "save the input as UTF-8",
+            ),
         ] {
             let found = read(&input, 5);
             assert_eq!(found[0], (1, Ok("1".to_owned())));

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::path::Path;
 
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::{ClientError, RecordToSend};
@@ -49,6 +50,8 @@ pub(super) struct Sender<'a> {
     blank_parts: u64,
     /// The line on which the current JSON object begins, if the input is divided into objects.
     object_line: Option<u64>,
+    /// The file that is being sent, in which `object_line` counts.
+    file: Option<&'a Path>,
     has_reported_omitted_value: bool,
     /// The topic's last partition, once a JSON record has named one that does not exist.
     last_partition: Option<i32>,
@@ -74,6 +77,7 @@ impl<'a> Sender<'a> {
             parts: 0,
             blank_parts: 0,
             object_line: None,
+            file: None,
             has_reported_omitted_value: false,
             last_partition: None,
             kept_offsets: arguments
@@ -128,7 +132,19 @@ impl<'a> Sender<'a> {
         let number = self
             .object_line
             .unwrap_or(self.parts + self.blank_parts + 1);
-        CommandError::Failed(format!("{kind} {number}: {reason}"))
+        let place = match (self.file, self.object_line) {
+            (Some(file), Some(_)) => format!("{}: {kind} {number}", file.display()),
+            _ => format!("{kind} {number}"),
+        };
+        CommandError::Failed(format!("{place}: {reason}"))
+    }
+
+    /// Invalid text is reported with its place in the input.
+    fn unreadable(&self, name: &str, error: &io::Error) -> CommandError {
+        match error.kind() {
+            io::ErrorKind::InvalidData => self.failure(error),
+            _ => CommandError::Failed(format!("cannot read {name}: {error}")),
+        }
     }
 
     /// Sends the messages, the files, or else standard input.
@@ -148,6 +164,7 @@ impl<'a> Sender<'a> {
             )));
         }
         for path in files {
+            self.file = Some(path);
             self.send_input(&path.display().to_string(), File::open(path))
                 .await?;
         }
@@ -159,15 +176,26 @@ impl<'a> Sender<'a> {
         name: &str,
         source: io::Result<impl Read + Send + 'static>,
     ) -> Result<(), CommandError> {
-        let unreadable = |error| CommandError::Failed(format!("cannot read {name}: {error}"));
-        let mut input = source.and_then(Input::read_from).map_err(unreadable)?;
+        let is_text = self.arguments.input.json || matches!(self.division(), Division::Objects);
+        let start = if is_text {
+            Input::read_text_from
+        } else {
+            Input::read_from
+        };
+        let mut input = source
+            .and_then(start)
+            .map_err(|error| self.unreadable(name, &error))?;
         if let Division::Objects = self.division() {
             let mut stream = match self.arguments.input.json {
                 true => JsonStream::new(),
                 false => JsonStream::of_values(),
             };
+            self.object_line = Some(stream.line());
             while !self.has_enough() && !(self.is_stopped)() {
-                let piece = input.next().await.map_err(unreadable)?;
+                let piece = input
+                    .next()
+                    .await
+                    .map_err(|error| self.unreadable(name, &error))?;
                 stream.push(piece.as_deref());
                 // Ctrl-C also ends the writer of our pipe, perhaps in the middle of an object.
                 if piece.is_some() || !(self.is_stopped)() {
@@ -182,7 +210,11 @@ impl<'a> Sender<'a> {
         let (mut rest, mut is_first) = (Vec::new(), true);
         // Going on after a failure would leave a hole in the middle of the input.
         while !self.has_enough() && !(self.is_stopped)() {
-            let Some(piece) = input.next().await.map_err(unreadable)? else {
+            let Some(piece) = input
+                .next()
+                .await
+                .map_err(|error| self.unreadable(name, &error))?
+            else {
                 return self.send_last(&rest).await;
             };
             if std::mem::take(&mut is_first) {

@@ -115,28 +115,32 @@ impl Chains {
     }
 
     fn add_all(&mut self, spool: &mut Spool, input: &mut dyn Read) -> Result<(), String> {
+        // A raw stream has no byte order mark, so it passes unchanged.
+        let mut input = crate::text_stream::as_utf8(input).map_err(|it| it.to_string())?;
         let mut objects = JsonStream::new();
         let mut pending = Vec::new();
         let mut is_raw = None;
         loop {
-            let count = Read::take(&mut *input, PIECE_BYTES)
-                .read_to_end(&mut pending)
-                .map_err(|it| it.to_string())?;
+            let read = Read::take(&mut input, PIECE_BYTES).read_to_end(&mut pending);
+            let has_ended = matches!(read, Ok(0));
             if *is_raw.get_or_insert(pending.starts_with(b"HW")) {
+                read.map_err(|it| it.to_string())?;
                 self.add_frames(spool, &mut pending)?;
             } else {
-                objects.push((count > 0).then_some(&pending));
+                objects.push((!has_ended).then_some(&pending));
                 pending.clear();
                 while let Some(Part { line, object }) = objects.next_object() {
                     object
                         .and_then(|it| self.add_object(spool, it))
                         .map_err(|why| format!("line {line}: {why}"))?;
                 }
+                // The line of a failed read is known once the objects before it are taken.
+                read.map_err(|why| format!("line {}: {why}", objects.line()))?;
             }
             if pending.len() + objects.pending_bytes() > PART_BYTES_MAX {
                 return Err("a record or batch has more than 128 MiB".into());
             }
-            if count == 0 {
+            if has_ended {
                 return pending
                     .is_empty()
                     .then_some(())

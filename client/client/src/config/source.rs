@@ -24,14 +24,6 @@ impl std::fmt::Debug for Source {
     }
 }
 
-/// Java's own encoding for properties is ISO 8859-1, which is hardly ever valid UTF-8.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    if encoding_rs::Encoding::for_bom(bytes).is_none() && str::from_utf8(bytes).is_err() {
-        return file::decode(encoding_rs::mem::decode_latin1(bytes).as_bytes());
-    }
-    file::decode(bytes)
-}
-
 impl Source {
     /// Reads a properties file or a pipe of up to 1 MiB. `role` selects the section of a Spring file.
     ///
@@ -44,12 +36,12 @@ impl Source {
         Source::parse(&name, &bytes, role)
     }
 
-    /// From the contents of a file, in UTF-8, ISO 8859-1, or UTF-16 with a byte order mark.
+    /// From the contents of a file, in UTF-8, or in UTF-16 with a byte order mark.
     ///
     /// # Errors
     /// The bytes are not text, or an escape or a placeholder cannot be resolved.
     pub fn parse(name: &str, bytes: &[u8], role: Role) -> Result<Source, ClientError> {
-        let document = decode(bytes)
+        let document = file::decode(bytes)
             .and_then(|text| Document::parse(&text, role))
             .map_err(|why| ClientError::Usage(format!("{name}: {why}")))?;
         let is_kafkas = |it: &Entry| {

@@ -123,12 +123,21 @@ fn every_encoding_gives_the_same_value() {
             .flat_map(u16::to_le_bytes),
     );
     for bytes in [
-        &b"#\xfc\rclient.id=b\xe4r\r"[..],
+        &b"#\rclient.id=b\\u00e4r\r"[..],
         "\u{feff}client.id=bär".as_bytes(),
         &utf16,
     ] {
         assert_eq!(file(bytes, Role::Admin).get("client.id"), Some("bär"));
     }
+}
+
+#[test]
+fn latin_1_is_rejected_with_its_line() {
+    let error = Source::parse("f", b"#\rclient.id=b\xe4r\r", Role::Admin).expect_err("not UTF-8");
+    assert_eq!(
+        error.to_string(),
+        "f: line 2 is not valid text; save the file as UTF-8"
+    );
 }
 
 #[test]

@@ -69,10 +69,9 @@ fn unescape(text: &str) -> Option<String> {
 }
 
 pub(super) fn entries(text: &str) -> Result<Vec<Entry>, String> {
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    let lines = text
-        .split(['\n', '\r'])
-        .map(|it| it.trim_start_matches(BLANKS));
+    // A caller that has read the file itself passes its byte order mark along.
+    let text = crate::file::decode(text.as_bytes())?;
+    let lines = text.split('\n').map(|it| it.trim_start_matches(BLANKS));
     let is_of_librdkafka = |line: &str| LIBRDKAFKA_KEYS.contains(&split(line).0);
     let is_of_java = |line: &str| JAVA_PREFIXES.iter().any(|it| line.starts_with(it));
     let is_file_literal = lines.clone().any(is_of_librdkafka) && !lines.clone().any(is_of_java);

@@ -174,8 +174,8 @@ fn sasl_of(settings: &Settings) -> Result<Sasl, String> {
                 return credentials_of(settings, url);
             };
             Sasl::OauthBearer(Arc::new(move || {
-                match file::read_bytes(&path, SETTINGS_BYTES_MAX) {
-                    Ok(bytes) => Ok(Secret::new(bytes.trim_ascii())),
+                match file::read_bytes(&path, SETTINGS_BYTES_MAX).and_then(|it| file::decode(&it)) {
+                    Ok(text) => Ok(Secret::new(text.trim_ascii())),
                     Err(why) => Err(format!(
                         "cannot read the token in {}: {why}",
                         path.display()

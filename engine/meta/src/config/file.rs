@@ -74,24 +74,18 @@ impl ConfigFile {
     /// A file with these bytes.
     ///
     /// # Errors
-    /// They are not UTF-8, which TOML requires.
-    pub fn decode(path: PathBuf, bytes: Vec<u8>) -> Result<ConfigFile, ConfigError> {
-        let is_utf16 = matches!(
-            bytes[..],
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, ..] | [_, 0, ..]
-        );
-        let problem = match String::from_utf8(bytes) {
-            _ if is_utf16 => "is encoded in UTF-16".to_owned(),
-            Ok(text) => return Ok(ConfigFile { path, text }),
-            Err(error) => {
-                let line = line_at(error.as_bytes(), error.utf8_error().valid_up_to());
-                format!("has a byte on line {line} that is not UTF-8")
-            }
-        };
-        let shown = path.display();
-        Err(ConfigError::new(format!(
-            "configuration file {shown} {problem}; save it as UTF-8"
-        )))
+    /// They are not text.
+    pub fn decode(path: PathBuf, bytes: &[u8]) -> Result<ConfigFile, ConfigError> {
+        match highwater_base::text::decode(bytes) {
+            Ok(text) => Ok(ConfigFile {
+                path,
+                text: text.into_owned(),
+            }),
+            Err(why) => Err(ConfigError::new(format!(
+                "configuration file {}: {why}",
+                path.display()
+            ))),
+        }
     }
 }
 

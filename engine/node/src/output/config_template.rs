@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn the_unchanged_template_is_equivalent_to_no_file() {
-        let file = ConfigFile::decode("template.toml".into(), render().into_bytes()).expect("text");
+        let file = ConfigFile::decode("template.toml".into(), render().as_bytes()).expect("text");
         let load = |file| format!("{:?}", NodeConfig::load(file, [], &[]).expect("valid"));
         assert_eq!(load(Some(&file)), load(None));
     }

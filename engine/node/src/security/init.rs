@@ -214,7 +214,8 @@ impl State {
     fn read(place: &Place) -> Outcome<State> {
         let path = place.directory.join(STATE_FILE);
         let state = read_bytes(&path, SETTINGS_BYTES_MAX)
-            .and_then(|it| serde_json::from_slice(&it).or(Err("it is corrupt".into())));
+            .and_then(|it| highwater_client::file::decode(&it))
+            .and_then(|it| serde_json::from_str(&it).or(Err("it is corrupt".into())));
         Ok(state.map_err(|why| {
             format!(
                 "cannot read {}: {why}; `highwater security init` writes it",

@@ -8,6 +8,7 @@ use highwater_tiering::bucket::Operation;
 use ureq::http::Uri;
 
 use super::{Recorder, Scripted, location, s3};
+use crate::credentials::read_text;
 use crate::failure::error_code;
 use crate::responses::permits;
 use crate::{Location, parse_azure_keys, parse_keys};
@@ -218,8 +219,7 @@ fn errors_repeat_no_key() {
         error_code(b"<Error><Code>ExpiredToken</Code><Token-0>secret</Token-0>"),
         "ExpiredToken"
     );
-    let amazon =
-        "\u{feff}[default]\r\naws_access_key_id = id\r\nexport AWS_SECRET_ACCESS_KEY='s3cr3t='";
+    let amazon = "[default]\r\naws_access_key_id = id\r\nexport AWS_SECRET_ACCESS_KEY='s3cr3t='";
     assert_eq!(
         parse_keys(amazon).map(|it| it.secret_key),
         Ok("s3cr3t=".into())
@@ -239,4 +239,23 @@ fn errors_repeat_no_key() {
             assert!(error.is_none_or(|it| !it.contains("cr3")));
         }
     }
+}
+
+#[test]
+fn a_file_of_keys_is_utf8_or_has_a_byte_order_mark() {
+    let path = std::env::temp_dir().join(format!("highwater-keys-{}", std::process::id()));
+    let read = |bytes: &[u8]| {
+        std::fs::write(&path, bytes).expect("writable");
+        let text = read_text("tier_credentials", &path);
+        std::fs::remove_file(&path).expect("it was written");
+        text
+    };
+
+    assert_eq!(read(b"\xef\xbb\xbfA=1\r\n").as_deref(), Ok("A=1"));
+    assert_eq!(read(b"\xff\xfeA\0=\x001\0").as_deref(), Ok("A=1"));
+    let error = read(b"A=1\nB=s3cr\xe4t").expect_err("Latin-1");
+    assert!(
+        error.contains("line 2 ") && !error.contains("s3c"),
+        "{error}"
+    );
 }

@@ -158,6 +158,9 @@ impl List {
     }
 }
 
+/// The first byte of a list in DER.
+const DER_SEQUENCE: u8 = 0x30;
+
 /// The lists of a PEM text, joined. `None` if one has lost its beginning or its end.
 fn decode(text: &str) -> Option<Vec<u8>> {
     let pem = Pem::new("", text);
@@ -184,11 +187,17 @@ pub(super) fn read(
     trusted: &[X509Certificate<'_>],
     trust_file: &Pem,
 ) -> (Vec<List>, Option<String>) {
-    // Every signature in DER begins with a zero byte.
-    let der = if file.bytes.contains(&0) {
+    // Every signature in DER begins with a zero byte. Decoding DER as text would exceed the memory budget.
+    let der = if file.bytes.starts_with(&[DER_SEQUENCE]) && file.bytes.contains(&0) {
         Some(file.bytes.to_vec())
     } else {
-        decode(&String::from_utf8_lossy(&file.bytes))
+        match file.text() {
+            Ok(text) => decode(&text),
+            Err(why) => {
+                let problem = format!("{file:?} is no intact revocation list in DER or PEM: {why}");
+                return (Vec::new(), Some(problem));
+            }
+        }
     };
 
     let mut rest = der.as_deref().unwrap_or_default();
@@ -197,8 +206,8 @@ pub(super) fn read(
     loop {
         let Ok((after, list)) = x509_parser::parse_x509_crl(rest) else {
             problems.push(
-                "is no intact revocation list: it is empty, truncated, corrupt, or neither DER nor PEM in \
-                 UTF-8; fetch it again".into(),
+                "is no intact revocation list: it is empty, truncated, corrupt, or neither DER nor PEM; \
+                 fetch it again".into(),
             );
             break;
         };

@@ -240,13 +240,22 @@ fn a_server_properties_is_rejected_as_what_it_is() {
 }
 
 #[test]
-fn an_error_about_the_encoding_names_it() {
-    let decode = |bytes: &[u8]| ConfigFile::decode(PathBuf::from("node.toml"), bytes.to_vec());
-    let error = |bytes| decode(bytes).expect_err("rejected").to_string();
-    assert!(error(b"\xff\xfe#\0").contains("UTF-16"));
-    assert!(error(b"cores = 1\n# caf\xe9\n").contains("line 2"));
-    let windows = decode(b"\xef\xbb\xbfcores = 3\r\n").expect("UTF-8");
-    assert_eq!(load_file(&windows.text).expect("valid").cores, 3);
+fn a_file_is_utf8_or_has_a_byte_order_mark() {
+    let decode = |bytes: &[u8]| ConfigFile::decode(PathBuf::from("node.toml"), bytes);
+    let marked = "\u{feff}cores = 3\r\n";
+    let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [marked.as_bytes(), &utf16] {
+        let file = decode(bytes).expect("it has a mark");
+        assert_eq!(load_file(&file.text).expect("valid").cores, 3);
+    }
+
+    for (bytes, line) in [(&utf16[2..], 1), (b"cores = 1\n# caf\xe9\n", 2)] {
+        let error = decode(bytes).expect_err("rejected").to_string();
+        assert!(
+            error.contains(&format!("node.toml: line {line} ")),
+            "{error}"
+        );
+    }
 }
 
 #[test]
