@@ -78,10 +78,7 @@ pub struct PasswordArguments {
 /// 192 random bits that need no quoting.
 #[must_use]
 pub fn random_password() -> String {
-    Secret::random().expose()[..24]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(&Secret::random().expose()[..24])
 }
 
 impl PasswordArguments {

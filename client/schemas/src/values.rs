@@ -26,12 +26,7 @@ impl BytesForm {
     pub fn text(self, bytes: &[u8]) -> String {
         match self {
             BytesForm::Base64 => BASE64_STANDARD.encode(bytes),
-            BytesForm::Hex => {
-                let halves = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-                HEX.chars()
-                    .chain(halves.flat_map(|half| char::from_digit(half.into(), 16)))
-                    .collect()
-            }
+            BytesForm::Hex => HEX.to_owned() + &hex::encode(bytes),
         }
     }
 }
@@ -44,10 +39,7 @@ pub(crate) fn bytes_of(text: &str) -> Option<Vec<u8>> {
 /// Reads [`BytesForm::Hex`].
 #[must_use]
 pub fn hex_bytes(text: &str) -> Option<Vec<u8>> {
-    let digits = text.strip_prefix(HEX)?;
-    let half = |digit: &u8| char::from(*digit).to_digit(16);
-    let byte = |pair: &[u8]| Some((half(&pair[0])? << 4 | half(pair.get(1)?)?) as u8);
-    digits.as_bytes().chunks(2).map(byte).collect()
+    hex::decode(text.strip_prefix(HEX)?).ok()
 }
 
 /// The content of a JSON string.

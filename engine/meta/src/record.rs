@@ -248,14 +248,7 @@ mod tests {
 
     #[test]
     fn batches_of_former_versions_are_read() {
-        let digits = FORMER_BATCH.as_bytes();
-        let batch: Vec<u8> = digits
-            .chunks(2)
-            .map(|pair| {
-                let pair = std::str::from_utf8(pair).expect("digits");
-                u8::from_str_radix(pair, 16).expect("hexadecimal")
-            })
-            .collect();
+        let batch = hex::decode(FORMER_BATCH).expect("hexadecimal");
         let header = BatchHeader::parse(&batch).expect("a valid batch");
         header.verify_crc(&batch).expect("a valid CRC");
         let records = decode_batch(&header, &batch).expect("readable");

@@ -76,14 +76,7 @@ fn print(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     if let Some((keyword, text)) = keyword.zip(text_of(attribute)) {
         return Some(format!("{keyword}={}", escape(&text)));
     }
-    let hex = String::from_iter(
-        attribute
-            .attr_value()
-            .to_der_vec()
-            .ok()?
-            .iter()
-            .map(|byte| format!("{byte:02x}")),
-    );
+    let hex = hex::encode(attribute.attr_value().to_der_vec().ok()?);
     Some(format!("{}=#{hex}", keyword.unwrap_or(&id)))
 }
 

@@ -125,7 +125,7 @@ impl Revocations {
         });
 
         is_listed.then(|| {
-            let hex = String::from_iter(serial.iter().map(|it| format!("{it:02X}")));
+            let hex = hex::encode_upper(&serial);
             format!("serial number {hex} of {issuer:?}")
         })
     }

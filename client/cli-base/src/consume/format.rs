@@ -125,10 +125,7 @@ impl Showing {
             (Some(bytes), Encoding::Plain) if self.is_terminal => push_printable(bytes, out),
             (Some(bytes), Encoding::Plain) => out.extend_from_slice(bytes),
             (Some(bytes), Encoding::Base64) => out.extend(STANDARD.encode(bytes).bytes()),
-            (Some(bytes), Encoding::Hex) => {
-                let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-                out.extend(digits.map(|digit| b"0123456789abcdef"[usize::from(digit)]));
-            }
+            (Some(bytes), Encoding::Hex) => out.extend(hex::encode(bytes).bytes()),
         }
     }
 

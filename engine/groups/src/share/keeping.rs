@@ -57,8 +57,9 @@ pub enum ShareCommand {
 pub(super) fn key_of(kind: i16, group: &str, (topic, number): Address) -> Vec<u8> {
     let mut text = String::with_capacity(2 * topic.0.len() + ":2147483647".len());
     // `format!` would pad the id one character at a time, and a wide reset needs thousands of keys.
-    let digits = topic.0.iter().flat_map(|it| [it >> 4, it & 15]);
-    text.extend(digits.map(|it| char::from(b"0123456789abcdef"[usize::from(it)])));
+    let mut digits = [0; 32];
+    hex::encode_to_slice(topic.0, &mut digits).expect("two digits for each byte");
+    text.push_str(str::from_utf8(&digits).expect("digits are ASCII"));
     write!(text, ":{number}").expect("writing into memory");
     records::key(GroupKind::Share, kind, group, &text)
 }

@@ -147,7 +147,7 @@ impl Dump<'_> {
                 Line::new("bytes")
                     .with("position", position)
                     .with("length", bytes.len())
-                    .with("hex", hex::digits(bytes))
+                    .with("hex", ::hex::encode(bytes))
                     .with("field", field.name)
                     .with("value", field.value.as_str()),
             ),

@@ -9,11 +9,6 @@ const ROW_BYTES: usize = 16;
 /// Longer fields of one repeated byte are shown by their first row and their length.
 const SHOWN_BYTES_MAX: usize = 64;
 
-/// Bytes as digits, two each, without gaps.
-pub(super) fn digits(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Shows the bytes of one field, which lie at `position`.
 pub(super) fn write(
     position: u64,
@@ -34,7 +29,7 @@ pub(super) fn write(
         .chain(shown.is_empty().then_some(shown));
     for (row, chunk) in rows.enumerate() {
         let at = position + (row * ROW_BYTES) as u64;
-        let pairs: Vec<String> = chunk.iter().map(|byte| format!("{byte:02x}")).collect();
+        let pairs: Vec<String> = chunk.chunks(1).map(hex::encode).collect();
         let line = format!("  {at:010}  {:<47}  {rest}", pairs.join(" "));
         writeln!(out, "{}", line.trim_end())?;
         rest = "";

@@ -75,8 +75,7 @@ fn is_plain(text: &str) -> bool {
 
 /// Bytes that are no text.
 pub(super) fn bytes_value(bytes: &[u8]) -> Value {
-    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("hex:{hex}").into()
+    format!("hex:{}", hex::encode(bytes)).into()
 }
 
 #[cfg(test)]

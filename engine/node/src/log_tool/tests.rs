@@ -464,7 +464,7 @@ fn a_dump_explains_every_byte_of_what_it_shows() {
         let number = |name: &str| object[name].as_u64().expect(name) as usize;
         let (from, len) = (number("position"), number("length"));
         let shown = object["hex"].as_str().expect("digits");
-        assert_eq!(shown, hex::digits(&bytes[from..from + len]), "{object}");
+        assert_eq!(shown, ::hex::encode(&bytes[from..from + len]), "{object}");
         for place in covered.iter_mut().skip(from).take(len) {
             assert!(!*place, "{object} shows a byte again");
             *place = true;
