@@ -4,7 +4,6 @@
 //! everything from outside (titles, settings, errors of a broker) is escaped by the templates.
 
 use std::fmt::Write;
-use std::time::{Duration, UNIX_EPOCH};
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
@@ -90,19 +89,10 @@ fn origin(report: &Report) -> String {
 /// A moment in UTC, to the second.
 fn moment(unix_ms: i64) -> String {
     // Moments before 1970 or after the year 9999 come from a clock that was never set.
-    let known = u64::try_from(unix_ms)
-        .ok()
-        .filter(|ms| *ms < 253_402_300_800_000);
-    known.map_or_else(
-        || "at an unknown time".to_string(),
-        |ms| {
-            let moment = UNIX_EPOCH + Duration::from_millis(ms);
-            humantime::format_rfc3339_seconds(moment)
-                .to_string()
-                .replace('T', " ")
-                .replace('Z', " UTC")
-        },
-    )
+    match highwater_times::rfc3339_seconds(unix_ms).strip_suffix('Z') {
+        Some(known) => known.replace('T', " ") + " UTC",
+        None => "at an unknown time".to_string(),
+    }
 }
 
 fn warnings(report: &Report) -> Markup {

@@ -182,7 +182,7 @@ impl AcksArgument {
 
 /// A length of time as an argument.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let parsed = humantime::parse_duration(text).ok();
+    let parsed = highwater_times::parse_duration(text);
     let parsed = parsed.filter(|length| *length <= DURATION_MAX);
     parsed
         .ok_or_else(|| "expected a duration of up to 24 days, such as 500ms, 30s or 5m".to_string())

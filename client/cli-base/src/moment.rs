@@ -2,9 +2,9 @@
 
 use std::str::FromStr;
 
+use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
-use jiff::{Span, SpanRelativeTo, Timestamp};
 
 /// A moment, absolute or counted back from the time of running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,15 +87,10 @@ fn date_time_ms(text: &str) -> Option<i64> {
     Some(timestamp.as_millisecond()).filter(|ms| is_plain && *ms >= 0)
 }
 
-/// `90s`, `1h30m`, `1.5h` or `PT1H`. Months and years have no fixed length.
+/// A duration, which the word `ago` may follow.
 fn length_ms(text: &str) -> Option<i64> {
-    // `01:30:00` could be a length or a time of day.
-    let span: Span = text
-        .parse()
-        .ok()
-        .filter(|_| !text.contains([':', '+', '-']))?;
-    let length = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-    i64::try_from(length.abs().as_millis()).ok()
+    let length = highwater_times::parse_duration(text.strip_suffix(" ago").unwrap_or(text))?;
+    i64::try_from(length.as_millis()).ok()
 }
 
 #[cfg(test)]
@@ -127,6 +122,7 @@ mod tests {
         for (text, ms) in [
             ("90s", 90_000),
             ("15m", 900_000),
+            ("15 minutes ago", 900_000),
             ("2d", 172_800_000),
             ("1h30m", 5_400_000),
             ("1.5h", 5_400_000),

@@ -5,12 +5,12 @@
 
 use std::fmt::Display;
 use std::io::{self, Write};
-use std::time::{Duration, UNIX_EPOCH};
 
 use anstream::adapter::strip_str;
 use clap::ColorChoice;
 use clap::builder::styling::{AnsiColor, Style};
 use highwater_client::ClientError;
+pub use highwater_times::rfc3339_millis as time_of_day;
 use serde_json::Value;
 
 use crate::printable;
@@ -19,8 +19,6 @@ const HEADING: Style = Style::new().bold();
 pub const GOOD: Style = AnsiColor::Green.on_default();
 pub const WARNING: Style = AnsiColor::Yellow.on_default();
 pub const BAD: Style = AnsiColor::Red.on_default().bold();
-/// The last moment that RFC 3339 can write, in the year 9999.
-const WALL_MS_MAX: i64 = 253_402_300_799_999;
 
 /// Decides on colours for the whole process. `Auto` has them on a terminal, unless `NO_COLOR` is set.
 pub fn set_color(choice: ColorChoice) {
@@ -224,15 +222,6 @@ pub fn age(ms: i64) -> String {
         3600..86_400 => format!("{}h{:02}m", seconds / 3600, seconds % 3600 / 60),
         _ => format!("{}d{:02}h", seconds / 86_400, seconds % 86_400 / 3600),
     }
-}
-
-/// Milliseconds since 1970 as RFC 3339 in UTC; as the number where that has no such moment.
-pub fn time_of_day(wall_ms: i64) -> String {
-    if !(0..=WALL_MS_MAX).contains(&wall_ms) {
-        return wall_ms.to_string();
-    }
-    let moment = UNIX_EPOCH + Duration::from_millis(wall_ms.unsigned_abs());
-    humantime::format_rfc3339_millis(moment).to_string()
 }
 
 /// A cell whose value may be unknown.

@@ -1,7 +1,7 @@
 //! Puts the verdict on a cluster's health together, for `cluster status`, `topic list` and `top`.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use highwater_client::ClientError;
@@ -93,17 +93,12 @@ impl Replicas {
     }
 }
 
-pub(crate) fn moment(ms: i64) -> String {
-    let moment = UNIX_EPOCH + Duration::from_millis(ms.unsigned_abs());
-    humantime::format_rfc3339_seconds(moment).to_string()
-}
-
 fn overview(cluster: &ClusterDescription, replicas: &Replicas) -> Overview {
     let node = |broker: &DescribedBroker| NodeOverview {
         id: broker.id,
         address: format!("{}:{}", broker.host, broker.port),
         is_down: broker.fenced,
-        down_since: broker.gone_since_ms.map(moment),
+        down_since: broker.gone_since_ms.map(highwater_times::rfc3339_seconds),
         is_behind: replicas.are_missing_on(broker.id),
         is_being_replaced: false,
     };

@@ -1,8 +1,6 @@
 //! Work that the node refuses now, though it serves: why, and since when where that is known. A restart
 //! mends none of it, so `/health` and `/ready` report it and do not fail.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use serde::Serialize;
 
 use crate::cluster;
@@ -55,7 +53,9 @@ pub fn refusals(cores: &[CoreFigures], damage: &DamageFigures) -> Vec<Refusal> {
                       shorten their retention, purge `highwater log quarantine`, or enlarge the \
                       volume"
                 .to_owned(),
-            since: damage.disk_full_since_ms.map(moment),
+            since: damage
+                .disk_full_since_ms
+                .map(highwater_times::rfc3339_seconds),
         });
     }
     refusals.extend(cluster::refusals(cores, &damage.replicas));
@@ -87,11 +87,6 @@ pub fn refusals(cores: &[CoreFigures], damage: &DamageFigures) -> Vec<Refusal> {
         }
     }
     refusals
-}
-
-fn moment(wall_ms: i64) -> String {
-    let since_epoch = Duration::from_millis(u64::try_from(wall_ms).unwrap_or(0));
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + since_epoch).to_string()
 }
 
 #[cfg(test)]

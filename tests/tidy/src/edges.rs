@@ -3,6 +3,7 @@
 /// What each crate may depend on among ours.
 pub const EDGES: &[(&str, &[&str])] = &[
     ("highwater-base", &[]),
+    ("highwater-times", &["highwater-base"]),
     ("highwater-balancer", &["highwater-membership"]),
     ("highwater-store", &["highwater-base"]),
     ("highwater-wire", &["highwater-base"]),
@@ -14,6 +15,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-meta",
         &[
+            "highwater-times",
             "highwater-security",
             "highwater-balancer",
             "highwater-base",
@@ -30,7 +32,12 @@ pub const EDGES: &[(&str, &[&str])] = &[
     ("highwater-health", &[]),
     (
         "highwater-ops",
-        &["highwater-health", "highwater-security", "highwater-tls"],
+        &[
+            "highwater-times",
+            "highwater-health",
+            "highwater-security",
+            "highwater-tls",
+        ],
     ),
     (
         "highwater-console",
@@ -109,6 +116,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-cli-base",
         &[
+            "highwater-times",
             "highwater-http",
             "highwater-schemas",
             "highwater-base",
@@ -121,6 +129,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-cli",
         &[
+            "highwater-times",
             "highwater-health",
             "highwater-cli-base",
             "highwater-security",
@@ -193,6 +202,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-node",
         &[
+            "highwater-times",
             "highwater-kubernetes",
             "highwater-http",
             "highwater-gssapi",
@@ -254,7 +264,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
         &["highwater-client", "highwater-wire"],
     ),
     ("highwater-schemas", &["highwater-base", "highwater-client"]),
-    ("highwater-bench-report", &[]),
+    ("highwater-bench-report", &["highwater-times"]),
     (
         "highwater-bench",
         &[

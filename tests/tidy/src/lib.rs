@@ -35,6 +35,7 @@ pub const SANS_IO: &[&str] = &[
     "engine/consensus/src",
     "engine/replication/src",
     "engine/store/src",
+    "engine/times/src",
     "net/links/src",
     "net/peer/src",
     "net/port/src",

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::survival::{self, Survival};
 use crate::CommandError;
 use crate::confirmation::some_of;
-use crate::health::{self, Replicas, moment};
+use crate::health::{self, Replicas};
 use crate::output::{BAD, GOOD, Lean, Table, WARNING, line, listed};
 use crate::partition::layout::Layout;
 use crate::watch::Report;
@@ -52,7 +52,7 @@ fn describe_elections(elections: &[ElectionInDoubt]) -> (String, Vec<Value>) {
              records are lost: see HighwaterElectionInDoubt in docs/runbooks.md.\n",
             elections.len(),
             some_of(&names),
-            moment(last.at_ms),
+            highwater_times::rfc3339_seconds(last.at_ms),
             absent.join(", ")
         )
     });
@@ -154,7 +154,7 @@ fn notes(report: &highwater_balancer::Report) -> String {
 
 fn healing_note(healing: &Healing) -> String {
     let lost = listed(&healing.lost_nodes);
-    let delay = humantime::format_duration(Duration::from_millis(healing.delay_ms));
+    let delay = highwater_times::format_duration(healing.delay_ms);
     match (healing.lost_nodes.len(), healing.partitions_left) {
         _ if !healing.is_on => {
             "Healing is off; `highwater config set --all-brokers healing.mode=on` starts it."

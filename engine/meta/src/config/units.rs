@@ -28,9 +28,7 @@ pub(crate) fn number(key: &str, text: &str) -> Option<i64> {
         return text.parse().ok();
     }
     let (amount, unit) = match unit_of(key)? {
-        // Months to the parser, and minutes to many people.
-        Unit::Nanoseconds(_) if text.contains('M') => return None,
-        Unit::Nanoseconds(unit) => (humantime::parse_duration(text).ok()?.as_nanos(), unit),
+        Unit::Nanoseconds(unit) => (highwater_times::parse_duration(text)?.as_nanos(), unit),
         Unit::Bytes(unit) => (parse_size::parse_size(text).ok()?.into(), unit),
     };
     i64::try_from(amount / unit)
@@ -53,6 +51,9 @@ mod tests {
 
     use super::*;
     use crate::config::{NodeConfig, broker};
+
+    /// About 20,000 years. The parser may reject a longer duration.
+    const HOURS_MAX: i64 = 175_307_616;
 
     #[test]
     fn every_kind_of_setting_takes_units() {
@@ -80,6 +81,8 @@ mod tests {
         for text in [
             "1GiB",
             "5M",
+            "1y",
+            "1,000ms",
             "1us",
             "-7d",
             "1.5",
@@ -105,10 +108,10 @@ mod tests {
                 number("segment.bytes", &format!("{count}KiB")),
                 count.checked_mul(1024)
             );
-            assert_eq!(
-                number("segment.ms", &format!("{count}h")),
-                count.checked_mul(3_600_000)
-            );
+            match number("segment.ms", &format!("{count}h")) {
+                Some(ms) => assert_eq!(Some(ms), count.checked_mul(3_600_000)),
+                None => assert!(count > HOURS_MAX, "{count}h"),
+            }
         }
     }
 }

@@ -6,7 +6,6 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
 
 use highwater_cli::printable;
 use highwater_meta::config::NodeConfig;
@@ -108,11 +107,8 @@ fn push(mut entry: Value) {
     }) {
         entry["truncated"] = true.into();
     }
-    let time = UNIX_EPOCH + Duration::from_millis(now().wall_ms as u64);
-    let (time, node) = (
-        humantime::format_rfc3339_millis(time),
-        NODE.load(Ordering::Relaxed),
-    );
+    let time = highwater_times::rfc3339_millis(now().wall_ms);
+    let node = NODE.load(Ordering::Relaxed);
     // Log shippers look for the time at the start of a line.
     let text = format!(
         "{{\"time\":\"{time}\",\"node\":{node},{}\n",
