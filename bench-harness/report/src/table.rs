@@ -3,8 +3,10 @@
 //! Owns its columns and the place of the warnings: last, where a reader's eyes are when the prompt
 //! comes back. It is text without colours; who prints it decides where.
 
+use comfy_table::ContentArrangement;
 use comfy_table::presets::NOTHING;
-use comfy_table::{CellAlignment, ContentArrangement, Table};
+use highwater_cli_base::output::{Lean, Table, plain};
+use highwater_cli_base::printable;
 
 use crate::html::kind_words;
 use crate::model::{Report, Run, Series};
@@ -32,23 +34,15 @@ const HEADINGS: [&str; 11] = [
 /// The whole summary, ending in a line feed.
 #[must_use]
 pub fn summary(report: &Report) -> String {
-    let mut table = bare_table();
-    table.set_header(HEADINGS);
-    for run in &report.runs {
-        for series in &run.series {
-            table.add_row(cells(run, series));
-        }
-    }
-    align(&mut table, WORD_COLUMNS);
-    let mut text = format!("{}\n\n{}\n", sentence(report), table.trim_fmt());
-    text.push_str(&footnotes(report));
+    let rows = report
+        .runs
+        .iter()
+        .flat_map(|run| run.series.iter().map(|series| cells(run, series).to_vec()));
+    let table = aligned(&HEADINGS, WORD_COLUMNS, rows);
+    let mut text = format!("{}\n\n{table}{}", sentence(report), footnotes(report));
     for section in crate::sections::all(report) {
-        let mut table = bare_table();
-        table
-            .set_header(section.headings.iter().map(|it| it.to_uppercase()))
-            .add_rows(section.rows);
-        align(&mut table, 1);
-        text.push_str(&format!("\n{}:\n{}\n", section.title, table.trim_fmt()));
+        let table = aligned(section.headings, 1, section.rows);
+        text.push_str(&format!("\n{}:\n{table}", section.title));
     }
     for warning in &report.warnings {
         text.push('\n');
@@ -58,13 +52,28 @@ pub fn summary(report: &Report) -> String {
             warning.text
         )));
     }
-    text
+    // Warnings quote brokers, and comparisons quote a file.
+    printable::lines(&text).into_owned()
 }
 
-fn bare_table() -> Table {
-    let mut table = Table::new();
-    table.load_style(NOTHING);
-    table
+/// A table whose first `word_columns` columns are aligned to the left, and the others to the right.
+fn aligned(
+    headings: &[impl AsRef<str>],
+    word_columns: usize,
+    rows: impl IntoIterator<Item = Vec<String>>,
+) -> String {
+    let headings: Vec<String> = headings
+        .iter()
+        .map(|name| name.as_ref().to_uppercase())
+        .collect();
+    let leans = std::iter::repeat_n(Lean::Left, word_columns).chain(std::iter::repeat(Lean::Right));
+    let columns: Vec<_> = headings.iter().map(String::as_str).zip(leans).collect();
+
+    let mut table = Table::new(&columns);
+    for row in rows {
+        table.row(row);
+    }
+    plain(&table.render())
 }
 
 fn cells(run: &Run, series: &Series) -> [String; HEADINGS.len()] {
@@ -119,8 +128,9 @@ fn footnote(run: &Run) -> String {
 }
 
 fn wrapped(text: &str) -> String {
-    let mut table = bare_table();
+    let mut table = comfy_table::Table::new();
     table
+        .load_style(NOTHING)
         .set_content_arrangement(ContentArrangement::Dynamic)
         .set_width(TEXT_WIDTH);
     table.add_row([text]);
@@ -128,15 +138,6 @@ fn wrapped(text: &str) -> String {
         column.set_padding((0, 0));
     }
     format!("{}\n", table.trim_fmt())
-}
-
-fn align(table: &mut Table, word_columns: usize) {
-    for (at, column) in table.column_iter_mut().enumerate() {
-        column.set_padding((0, 2));
-        if at >= word_columns {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
 }
 
 #[cfg(test)]
@@ -181,6 +182,22 @@ mod tests {
             "{text}"
         );
         assert!(widths.count() >= 3, "{text}");
+    }
+
+    #[test]
+    fn no_text_of_a_report_controls_the_terminal() {
+        let mut report = made_up::single();
+        report.runs[0].label = "a\x1b[2J".to_string();
+        report.warnings.push(Warning {
+            kind: WarningKind::Errors,
+            text: "b\x1b[2J".to_string(),
+        });
+        let text = summary(&report);
+        assert!(
+            text.contains(r"a\x1b[2J") && text.contains(r"b\x1b[2J"),
+            "{text}"
+        );
+        assert!(!text.contains('\x1b'), "{text}");
     }
 
     #[test]

@@ -3,21 +3,9 @@
 //! Owns how a number is written wherever people read it, so that page, table and live view agree.
 //! MB is 10^6 bytes. Programs read the JSON instead.
 
-use crate::model::{Report, Run, Series};
+pub use highwater_cli_base::output::grouped;
 
-/// A number in groups of three digits.
-#[must_use]
-pub fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
+use crate::model::{Report, Run, Series};
 
 /// Microseconds with three digits that mean something and the unit that fits.
 #[must_use]

@@ -3,6 +3,8 @@
 //! Text is always made with its colours; [`print`] takes them out where they are not wanted. Table
 //! cells and messages are escaped here; other text that contains a name is built with [`line`].
 
+mod table;
+
 use std::fmt::Display;
 use std::io::{self, Write};
 
@@ -13,6 +15,7 @@ use highwater_client::ClientError;
 pub use highwater_times::rfc3339_millis as time_of_day;
 use serde_json::Value;
 
+pub use self::table::{Lean, Table};
 use crate::printable;
 
 const HEADING: Style = Style::new().bold();
@@ -42,81 +45,6 @@ fn styled(style: Style, text: &str) -> String {
 /// The same text without colours, or anything else that commands a terminal.
 pub fn plain(text: &str) -> String {
     strip_str(text).to_string()
-}
-
-fn width_of(cell: &str) -> usize {
-    strip_str(cell).map(|part| part.chars().count()).sum()
-}
-
-/// Which way a column leans.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lean {
-    Left,
-    Right,
-}
-
-/// Rows under aligned headings.
-#[derive(Debug)]
-pub struct Table {
-    columns: Vec<(&'static str, Lean)>,
-    rows: Vec<Vec<String>>,
-}
-
-impl Table {
-    pub fn new(columns: &[(&'static str, Lean)]) -> Table {
-        Table {
-            columns: columns.to_vec(),
-            rows: Vec::new(),
-        }
-    }
-
-    /// Appends a row of as many cells as there are columns. The cells are escaped.
-    pub fn row(&mut self, mut cells: Vec<String>) {
-        assert_eq!(cells.len(), self.columns.len(), "a cell for every column");
-        for cell in &mut cells {
-            *cell = printable::line(cell).into_owned();
-        }
-        self.rows.push(cells);
-    }
-
-    /// Colours the cell under `heading` in the last row.
-    pub fn highlight(&mut self, heading: &str, style: Style) {
-        let column = self.columns.iter().position(|(name, _)| *name == heading);
-        let row = self.rows.last_mut().expect("a row was added");
-        let cell = &mut row[column.expect("the table has this heading")];
-        *cell = styled(style, cell);
-    }
-
-    /// The table as lines, columns two spaces apart, nothing behind the last cell.
-    pub fn render(&self) -> String {
-        let width = |at: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(at));
-            let widest = cells.map(|cell| width_of(cell)).max().unwrap_or(0);
-            widest.max(self.columns[at].0.len())
-        };
-        let widths: Vec<usize> = (0..self.columns.len()).map(width).collect();
-        let line = |cells: &mut dyn Iterator<Item = &str>| {
-            let mut text = String::new();
-            for ((cell, width), (_, lean)) in cells.zip(&widths).zip(&self.columns) {
-                if !text.is_empty() {
-                    text.push_str("  ");
-                }
-                let gap = " ".repeat(width.saturating_sub(width_of(cell)));
-                match lean {
-                    Lean::Left => text.extend([cell, &gap]),
-                    Lean::Right => text.extend([&gap, cell]),
-                }
-            }
-            text.truncate(text.trim_end().len());
-            text
-        };
-        let headings = line(&mut self.columns.iter().map(|(name, _)| *name));
-        let mut text = styled(HEADING, &headings) + "\n";
-        for row in &self.rows {
-            text.extend([&line(&mut row.iter().map(String::as_str)), "\n"]);
-        }
-        text
-    }
 }
 
 /// One line of output, escaped, with its line break.
@@ -269,30 +197,6 @@ impl Waiting {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn columns_are_aligned_and_lines_end_with_their_last_cell() {
-        let mut table = Table::new(&[("NAME", Lean::Left), ("N", Lean::Right), ("X", Lean::Left)]);
-        table.row(["grün", "7", "a"].map(String::from).to_vec());
-        table.highlight("NAME", GOOD);
-        table.row(vec![
-            "longer".to_string(),
-            "1234".to_string(),
-            String::new(),
-        ]);
-        let expected = "NAME       N  X\ngrün       7  a\nlonger  1234\n";
-        assert_eq!(plain(&table.render()), expected);
-    }
-
-    #[test]
-    fn a_cell_cannot_add_a_row_or_a_colour() {
-        let mut table = Table::new(&[("NAME", Lean::Left), ("N", Lean::Right)]);
-        table.row(vec!["a\nb\x1b[31m".to_string(), "7".to_string()]);
-        assert_eq!(
-            plain(&table.render()),
-            "NAME          N\na\\nb\\x1b[31m  7\n"
-        );
-    }
 
     #[test]
     fn only_our_own_styles_reach_the_terminal() {

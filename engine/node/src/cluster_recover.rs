@@ -9,6 +9,7 @@ use highwater_base::disk::BootDisk;
 use highwater_base::{DiskId, Epoch, NodeId};
 use highwater_broker::boot::recovery::{Survivor, make_only_voter, marked_end};
 use highwater_broker::cluster::copying::COPY_PATH;
+use highwater_cli_base::output::{Lean, Table, plain};
 use highwater_gossip::discovery::Voter;
 use highwater_reactor::{OsBootDisk, lock_data_dir};
 use highwater_security::acl::{Acl, AclFilter};
@@ -254,16 +255,12 @@ fn describe(report: &Report, args: &RecoverArgs) -> String {
         "node {node_id} of cluster {cluster_id}: its metadata log ends at term {}, offset {}\n\n",
         report.metadata_term, report.metadata_end_offset
     );
-    let width = report
-        .partitions
-        .iter()
-        .map(|it| it.topic.len())
-        .fold(5, usize::max);
-    let _ = writeln!(
-        text,
-        "{:width$}  PARTITION  KEPT UP TO  MAY BE LOST",
-        "TOPIC"
-    );
+    let mut table = Table::new(&[
+        ("TOPIC", Lean::Left),
+        ("PARTITION", Lean::Right),
+        ("KEPT UP TO", Lean::Right),
+        ("MAY BE LOST", Lean::Left),
+    ]);
     for PartitionReport {
         topic,
         partition,
@@ -278,11 +275,14 @@ fn describe(report: &Report, args: &RecoverArgs) -> String {
             Loss::NotCopied => "later records; this replica was still being copied",
             Loss::All => "ALL records: no replica here; it starts empty",
         };
-        let _ = writeln!(
-            text,
-            "{topic:width$}  {partition:>9}  {end_offset:>10}  {loss}"
-        );
+        table.row(vec![
+            topic.clone(),
+            partition.to_string(),
+            end_offset.to_string(),
+            loss.to_string(),
+        ]);
     }
+    text += &plain(&table.render());
     let _ = writeln!(
         text,
         "\nNew records reuse the offsets of lost ones.\n\

@@ -264,7 +264,10 @@ pub const EDGES: &[(&str, &[&str])] = &[
         &["highwater-client", "highwater-wire"],
     ),
     ("highwater-schemas", &["highwater-base", "highwater-client"]),
-    ("highwater-bench-report", &["highwater-times"]),
+    (
+        "highwater-bench-report",
+        &["highwater-cli-base", "highwater-times"],
+    ),
     (
         "highwater-bench",
         &[
