@@ -9,6 +9,7 @@ import argparse
 import os
 import re
 import tarfile
+import time
 from functools import partial
 from pathlib import Path
 
@@ -24,6 +25,8 @@ from kit.records import batches, record_batch
 from kit.secure import PASSWORD
 from kit.transactions import Producer, stable
 from kit.waiting import until
+from matrix.clocks import Clocks
+from suite import needs
 from tiering.tiered_history import EVENTS, RECORDS, History
 from tiering.tiered_topics import wait_for_checkpoint
 
@@ -299,8 +302,6 @@ def check_directory(binary: Path, directory: Path, ending: str) -> bool:
             check_aborts(broker)
         if (directory / ending / "topics" / "jobs").exists():
             check_queue(broker)
-        if (directory / ending / "topics" / "mirrored").exists():
-            check_mirror_and_role(broker)
         if (directory / ending / "topics" / TABLE).exists():
             words = ("consume", TABLE, "--from-beginning", "--exit-at-end", "-f", "%o=%k%s ")
             assert commands.output(binary, *words, address=broker.address) == "1=b1 2=a2 3=c1 "
@@ -318,6 +319,31 @@ def test_every_stored_directory_opens_whole(args: argparse.Namespace, directory:
             archive.extractall(directory / path.name)
         replays += sum(check_directory(args.binary, directory / path.name, it) for it in ENDINGS)
     assert replays, f"no archive in {STORED} has records in a journal"
+
+
+@pytest.mark.needs(needs.Package("faketime", "faketime"))
+def test_stored_mirrors_and_roles_open_whole(args: argparse.Namespace, directory: Path) -> None:
+    """A copy has its source's retention of a week, so the node's clock is set to the archive's."""
+    if os.environ.get("STORE_AS"):
+        pytest.skip("an archive was written instead")
+    checked = 0
+    for path in sorted(STORED.glob("*.tar.xz")):
+        with tarfile.open(path) as archive:
+            if "stopped/topics/mirrored" not in archive.getnames():
+                continue
+            archive.extractall(root := directory / path.name)
+            written_s = max(member.mtime for member in archive.getmembers())
+
+        clocks = Clocks(root)
+        wrapper = (*clocks.words(1), args.binary)
+        clocks.set(1, int(written_s + 60 - time.time()))
+        for ending in ENDINGS:
+            bucket = [f"tier_url=file://{it}" for it in root.glob(f"{ending}-bucket")]
+            sets = [*SMALL, RETENTION, *bucket]
+            with Highwater(args.binary, root / ending, sets=sets, command=wrapper) as broker:
+                check_mirror_and_role(broker)
+        checked += 1
+    assert checked, f"no archive in {STORED} has a mirror"
 
 
 def test_stored_buckets_are_restored_and_take_uploads(
