@@ -384,7 +384,7 @@ impl Cleaner {
     fn plan(&mut self, now: Now, store: &Store, host: &dyn Host, log: LogId) -> Option<Plan> {
         let entry = self.logs.get_mut(&log)?;
         let outdoes = entry.request.and_then(|it| it.outdoes);
-        if entry.settings.is_none() && outdoes.is_none() {
+        if entry.settings.is_none() && (outdoes.is_none() || mutant("K33")) {
             self.logs.remove(&log);
             return None;
         } else if !host.cleans(log) && outdoes.is_none() {

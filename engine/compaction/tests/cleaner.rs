@@ -34,7 +34,11 @@ const PROMPT: Settings = Settings {
     ..SMALL_SEGMENTS
 };
 
-struct Leader(Option<Follower>);
+#[derive(Default)]
+struct Leader {
+    follower: Option<Follower>,
+    aged_elsewhere: Option<(Offset, NodeId)>,
+}
 
 impl Host for Leader {
     fn cleans(&self, _: LogId) -> bool {
@@ -44,10 +48,10 @@ impl Host for Leader {
         false
     }
     fn followers(&self, _: LogId) -> Vec<Follower> {
-        Vec::from_iter(self.0)
+        Vec::from_iter(self.follower)
     }
     fn aged_elsewhere(&self, _: LogId) -> Option<(Offset, NodeId)> {
-        None
+        self.aged_elsewhere
     }
     fn is_replicated(&self, _: LogId, _: Offset) -> bool {
         true
@@ -85,7 +89,7 @@ impl Test {
             world,
             log,
             cleaner,
-            leader: Leader(None),
+            leader: Leader::default(),
             sequence: 0,
         }
     }
@@ -354,7 +358,7 @@ fn first_pass_beside(follower_speed: i64, prepare: impl Fn(&mut Test)) -> Option
     (0..200).find(|second| {
         test.write([0; 2]);
         let end = Offset(1 + follower_speed * second);
-        test.leader.0 = Some(Follower {
+        test.leader.follower = Some(Follower {
             node: NodeId(2),
             end,
             pieces: 0,
@@ -380,7 +384,7 @@ fn a_stuck_or_slower_follower_does_not_stop_compaction() {
 #[test]
 fn a_follower_that_stores_nothing_more_starts_one_pass() {
     let mut test = Test::new(DEFAULTS);
-    test.leader.0 = Some(Follower {
+    test.leader.follower = Some(Follower {
         node: NodeId(2),
         end: Offset(50),
         pieces: 0,
@@ -396,4 +400,49 @@ fn a_follower_that_stores_nothing_more_starts_one_pass() {
 #[test]
 fn a_full_disk_waits_for_no_follower() {
     assert_eq!(first_pass_beside(3, |test| test.fill_disk(MIB)), Some(0));
+}
+
+#[test]
+fn a_tombstone_is_purged_only_when_it_has_aged_on_every_replica() {
+    let mut test = Test::new(DEFAULTS);
+    let mut tombstone = RecordBatchBuilder::new();
+    tombstone.append(0, Some(b"deleted"), None, &[]);
+    test.append(&tombstone.finish());
+    test.write([0]);
+    test.compact();
+
+    for (aged_base, is_kept) in [(0, true), (2, false)] {
+        test.leader.aged_elsewhere = Some((Offset(aged_base), NodeId(2)));
+        test.step(2 * DAY_MS as u64);
+        test.compact();
+        let generation = test.world.store.generation(test.log);
+        assert_eq!(generation.map(|it| it.has_tombstones), Some(is_kept));
+    }
+}
+
+/// Compacts a log, gives it these settings, and asks for a replacement of its generation.
+fn check_replacement(settings: Option<Settings>) {
+    let mut test = Test::new(DEFAULTS);
+    test.write([0, 0, 1]);
+    test.compact();
+    let former = test.world.store.generation_id(test.log).expect("a pass");
+
+    test.cleaner
+        .configure(&mut test.world.store, test.log, settings);
+    test.cleaner.replace(test.log, former);
+    test.run_seconds(5);
+    let replacement = test.world.store.generation_id(test.log).expect("it stays");
+    assert_eq!(replacement.base, former.base);
+    assert!(replacement > former, "{replacement:?} after {former:?}");
+}
+
+/// Replicas take equal ids for equal bytes, and copy the greatest generation.
+#[test]
+fn a_generation_with_the_same_base_has_a_greater_id() {
+    check_replacement(Some(DEFAULTS));
+}
+
+#[test]
+fn a_generation_is_replaced_after_compaction_is_turned_off() {
+    check_replacement(None);
 }

@@ -160,6 +160,17 @@ fn the_last_record_of_each_key_survives_unchanged() {
 }
 
 #[test]
+fn a_tombstone_survives_the_pass_that_first_covers_it() {
+    let mut builder = RecordBatchBuilder::new();
+    builder.append(0, Some(b"deleted"), Some(b"value"), &[]);
+    builder.append(0, Some(b"deleted"), None, &[]);
+    builder.append(0, Some(b"other"), Some(b"value"), &[]);
+    let output = pass(&[], &[builder.finish()], 0, &mut Prng::new(1)).expect("it is valid");
+    let offsets = Vec::from_iter(rows(&output).iter().map(|row| row.offset));
+    assert_eq!(offsets, [1, 2]);
+}
+
+#[test]
 fn a_large_uncompressed_batch_is_split() {
     let mut builder = RecordBatchBuilder::new();
     for key in 0..300_u32 {

@@ -112,6 +112,20 @@ fn batches_are_cut_and_stretched_and_a_last_gap_is_covered_later() {
     );
 }
 
+/// The ids of the source's producers mean other producers in this cluster.
+#[test]
+fn a_copied_batch_has_no_producer() {
+    let bytes = batch(Codec::None, 10, 2, 2);
+    let row = PartitionData {
+        records: Some(&bytes),
+        last_stable_offset: 12,
+        ..Default::default()
+    };
+    let copied = healthy().fetched((at(1), 1), &row, &mut Converter::new(10_000));
+    let header = BatchHeader::parse(&copied.unwrap()[0]).unwrap();
+    assert_eq!((header.record_count, header.producer_id), (2, -1));
+}
+
 #[test]
 fn a_compressed_batch_after_a_marker_is_copied_as_it_is() {
     for (codec, expected) in [

@@ -223,3 +223,63 @@ impl<R: Runtime> Context<'_, R> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use highwater_base::TopicId;
+    use highwater_tiering::format::Prefix;
+
+    use super::*;
+    use crate::source::SourceTopic;
+
+    const NEXT_PRODUCER_ID: i64 = 5000;
+    const LAST_EPOCH: u32 = 40;
+
+    /// The first producer id and the first leader epoch of a cluster that is restored from one partition.
+    fn first_id_and_epoch() -> (i64, u32) {
+        let prefix = Prefix {
+            topic: TopicId::ZERO,
+            number: 1,
+            partition: 0,
+        };
+        let mut partition = Partition::unread(prefix, Role::History);
+        partition.head.author.epoch = LAST_EPOCH;
+        let source = Source {
+            owner: Ok(Author::default()),
+            sealed_catalog: Version::default(),
+            catalog: highwater_meta::catalog::Catalog {
+                next_producer_id: NEXT_PRODUCER_ID,
+                ..Default::default()
+            },
+            metadata: Default::default(),
+            corrupt_catalogs: Vec::new(),
+            checkpoint: None,
+            corrupt_checkpoint: None,
+            topics: vec![SourceTopic {
+                listed: Default::default(),
+                is_tiered_later: false,
+                partitions: vec![partition],
+            }],
+        };
+
+        match first_step(&source) {
+            RestoreStep::Begin {
+                next_producer_id,
+                first_epoch,
+                ..
+            } => (next_producer_id, first_epoch),
+            other => panic!("a restore begins with {other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_restored_cluster_reuses_no_producer_id() {
+        assert_eq!(first_id_and_epoch().0, NEXT_PRODUCER_ID);
+    }
+
+    /// The lost cluster may have had elections after its last upload.
+    #[test]
+    fn a_restored_cluster_reuses_no_leader_epoch() {
+        assert_eq!(first_id_and_epoch().1, LAST_EPOCH + JUMP);
+    }
+}

@@ -52,6 +52,8 @@ use highwater_consensus::Partition;
 use highwater_sim_disk::fate::Fate;
 use highwater_sim_machines::{Machines, Place};
 
+#[cfg(test)]
+pub(crate) use self::mirrors::on_two_sites;
 use crate::counts::Counts;
 use crate::lan::{Tasks, Wanted};
 use crate::node::{Node, machine_of, mark_clean};

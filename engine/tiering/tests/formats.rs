@@ -2,6 +2,10 @@
 
 #[path = "formats/archive.rs"]
 mod archive;
+#[path = "formats/leader.rs"]
+mod leader;
+#[path = "../../store/tests/support/mod.rs"]
+mod support;
 #[path = "formats/versioned.rs"]
 mod versioned;
 
@@ -233,6 +237,30 @@ fn a_stale_writer_fails_even_if_its_number_is_free_again() {
         );
         assert_eq!(now(head::read(&it.bucket, PREFIX)), Ok(newest));
     }
+}
+
+#[test]
+fn a_commit_that_fails_deletes_no_object() {
+    let mut it = Partition::with_objects(4);
+    let trim = Edit::Trim(Trim {
+        before: 4,
+        ..Trim::NOTHING
+    });
+    for edit in [trim, Edit::Expire] {
+        let stale = it.head.clone();
+        it.take_over();
+        let newest = std::mem::replace(&mut it.head, stale);
+        let keys = Vec::from_iter(it.bucket.0.get_mut().keys().cloned());
+
+        assert!(matches!(it.edit(edit.clone()), Err(TierError::Exists(_))));
+        for key in keys {
+            assert!(it.bucket.0.get_mut().contains_key(&key), "{key} is gone");
+        }
+
+        it.head = newest;
+        it.edit(edit).expect("the only writer");
+    }
+    assert!(!it.head.body.garbage.is_empty(), "the edits drop objects");
 }
 
 #[test]

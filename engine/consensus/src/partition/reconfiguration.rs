@@ -464,4 +464,33 @@ mod tests {
         leading.replica.persisted(&damaged, &mut Vec::new());
         assert_eq!(leading.replica.leads(), None);
     }
+
+    #[test]
+    fn a_voter_is_proposed_only_when_it_has_all_committed_records() {
+        let mut leading = Leading::among(&[1]);
+        leading.follower_has(10);
+        leading.replica.tick(0, &leading.log, &mut Vec::new());
+
+        // At the next look the follower counts as caught up, but two more records are committed.
+        let end = Offset(12);
+        leading.log = Log {
+            committed: end,
+            durable: end,
+            intact: end,
+            end,
+            ..leading.log
+        };
+        assert_eq!(leading.proposes(), None);
+        leading.follower_has(12);
+        assert_eq!(leading.proposes(), Some(2));
+    }
+
+    #[test]
+    fn a_leader_is_settled_only_when_its_quorum_has_all_committed_records() {
+        let mut leading = Leading::among(&[1, 2]);
+        for (end, is_settled) in [(9, false), (10, true)] {
+            leading.follower_has(end);
+            assert_eq!(leading.replica.is_settled(&leading.log), is_settled);
+        }
+    }
 }

@@ -94,3 +94,23 @@ fn the_log_is_cut_when_the_last_part_of_the_snapshot_is_durable_and_not_before()
         assert!(offset < 50, "the log is never cut");
     }
 }
+
+#[test]
+fn a_snapshot_does_not_undo_a_commit_under_way() {
+    let mut world = World::new(config());
+    let mut offset = 0;
+    world.send(commit_request("", -1, offset));
+
+    // One commit is always under way, until a part of the snapshot follows it.
+    while world.in_flight.len() == 1 {
+        offset += 1;
+        assert!(offset < 100_000, "no snapshot begins");
+        world.send(commit_request("", -1, offset));
+        world.durable_one();
+    }
+    world.flush();
+    assert_eq!(world.truncations, 1);
+
+    world.restart();
+    assert_eq!(world.fetch(), offset);
+}

@@ -1,6 +1,7 @@
 //! What the controller does about many partitions when a node dies, cannot keep up, or wants to join.
 //! That elections lose nothing is tried in the worlds of `highwater-consensus` and `highwater-replication`.
 
+mod races;
 mod transfers;
 
 use std::collections::BTreeMap;

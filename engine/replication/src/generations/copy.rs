@@ -405,7 +405,15 @@ impl Replicator {
 }
 
 #[cfg(test)]
+#[path = "../../../store/tests/support/mod.rs"]
+mod support;
+
+#[cfg(test)]
 mod tests {
+    use highwater_base::{BatchHeader, Epoch};
+    use highwater_store::LogConfig;
+    use highwater_store::generation::GenerationWriter;
+
     use super::*;
 
     #[test]
@@ -436,5 +444,53 @@ mod tests {
         copy.take(Now::default(), NodeId(3), name, Ok(b"right"));
         assert_eq!(copy.window[0].corrupt_at, [NodeId(2)]);
         assert_eq!(copy.window[0].bytes.as_deref(), Some(&b"right"[..]));
+    }
+
+    /// A log whose generation has one file with the record at offset 0, and its manifest.
+    fn compacted(id: GenerationId) -> (support::World, LogId, Manifest) {
+        let mut world = support::World::new(support::test_config());
+        let log = world.create(support::spec(0, LogConfig::default()));
+        let batch = support::Batch::of(1, 100);
+        world.append(log, &batch).expect("room");
+        world.settle();
+
+        let (store, bytes) = (&mut world.store, batch.bytes());
+        let mut writer =
+            GenerationWriter::begin(store, log, (id, Epoch(0)), 1 << 20).expect("room");
+        writer.append(store, &BatchHeader::parse(&bytes).expect("a batch"), &bytes);
+        writer.finish(store, false);
+        (0..20).for_each(|_| world.settle());
+        assert!(world.store.adopt_draft(log));
+        world.settle();
+        let manifest = Manifest::clone(world.store.manifest(log, id).expect("it was adopted"));
+        (world, log, manifest)
+    }
+
+    #[test]
+    fn a_copy_does_not_wait_for_a_file_that_retention_has_removed() {
+        let id = GenerationId {
+            base: Offset(1),
+            counter: 1,
+            nonce: 1,
+        };
+        let (mut world, log, manifest) = compacted(id);
+        let mut copy = Copy {
+            id,
+            me: NodeId(1),
+            is_repair: false,
+            manifest: Some(Rc::new(manifest)),
+            next: Some((Offset::ZERO, 0)),
+            window: VecDeque::new(),
+            is_written: false,
+            has_requested_reset: false,
+            absent: Vec::new(),
+            gives_up_ns: 0,
+            look_at_ns: 0,
+        };
+
+        assert!(copy.write(&mut world.store, log, Offset::ZERO).is_ok());
+        assert!(!copy.window.is_empty(), "it waits for a piece");
+        let ended = copy.write(&mut world.store, log, Offset(1));
+        assert!(matches!(ended, Err(End::Unwanted)), "{ended:?}");
     }
 }

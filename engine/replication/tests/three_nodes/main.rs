@@ -7,6 +7,7 @@ mod allocations;
 mod allocations_of_threads;
 mod bases;
 mod node;
+mod reports;
 mod throttles;
 
 #[global_allocator]

@@ -2,6 +2,8 @@
 
 pub mod migrating;
 pub mod switching;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

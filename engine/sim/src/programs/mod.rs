@@ -8,6 +8,8 @@ pub mod endurance;
 pub mod jobs;
 pub mod mirroring;
 pub mod mover;
+#[cfg(test)]
+pub mod queue_script;
 pub mod replacer;
 pub mod restorer;
 pub mod transactional;
@@ -80,7 +82,7 @@ async fn patiently<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, Cl
     }
 }
 
-async fn connect(scene: &Shared) -> Client<Lan> {
+pub async fn connect(scene: &Shared) -> Client<Lan> {
     connect_from(scene, 0).await
 }
 
@@ -91,7 +93,7 @@ fn bootstrap_from(scene: &Shared, first: usize) -> String {
     addresses.collect::<Vec<_>>().join(",")
 }
 
-async fn connect_from(scene: &Shared, first: usize) -> Client<Lan> {
+pub async fn connect_from(scene: &Shared, first: usize) -> Client<Lan> {
     let bootstrap = bootstrap_from(scene, first);
     patiently("connecting", async || {
         Client::connect(&bootstrap, settings()).await

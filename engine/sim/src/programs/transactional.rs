@@ -103,7 +103,12 @@ pub(super) async fn connect_with_topics(scene: &Shared, first: usize) -> Client<
     client
 }
 
-async fn start(client: &Client<Lan>, id: &str, timeout_ms: i32, prng: &mut Prng) -> Producer {
+pub(super) async fn start(
+    client: &Client<Lan>,
+    id: &str,
+    timeout_ms: i32,
+    prng: &mut Prng,
+) -> Producer {
     let mut settings = TransactionSettings::new(id);
     (settings.timeout_ms, settings.protocol) = (
         timeout_ms,

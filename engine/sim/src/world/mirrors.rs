@@ -18,8 +18,13 @@ const ENDINGS: [Ending; 5] = [
     Ending::RecreatedSource,
 ];
 
-pub(super) fn run(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
-    let (first, second) = pick(&mut prng, &[(1, 1), (1, 1), (1, 3), (1, 3), (3, 1)]);
+/// Two ready clusters of so many nodes.
+fn start_sites(
+    plan: &Plan,
+    shape: Shape,
+    (first, second): (usize, usize),
+    prng: &mut Prng,
+) -> (World, [Site; 2]) {
     let shape = Shape {
         nodes: first + second,
         replication_factor: first as i16,
@@ -46,7 +51,7 @@ pub(super) fn run(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
         Kind::CorruptMetadata,
         Kind::LiveCorruption,
     ]);
-    let mut world = World::new(&plan, shape, &mut prng);
+    let mut world = World::new(&plan, shape, prng);
     let sites = [Site(0..first), Site(first..first + second)];
     for Site(machines) in &sites {
         for machine in machines.clone() {
@@ -57,6 +62,29 @@ pub(super) fn run(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
     world.scene.borrow_mut().shape.nodes = first;
     world.heal();
     world.settle("both clusters are ready", World::are_all_ready);
+    (world, sites)
+}
+
+/// Runs a script against two standalone nodes, without faults.
+#[cfg(test)]
+pub(crate) fn on_two_sites(script: impl AsyncFnOnce(crate::scene::Shared, [Site; 2]) + 'static) {
+    let plan = Plan {
+        profile: crate::plan::Profile::Mirrors,
+        ..Plan::of(1)
+    };
+    let mut prng = plan.prng();
+    let shape = Shape::draw(&plan, &mut prng);
+    let (mut world, sites) = start_sites(&plan, shape, (1, 1), &mut prng);
+
+    // While the scene is busy, the operator interrupts commands at random.
+    world.scene.borrow_mut().is_busy = false;
+    let running = |scene| async move { script(scene, sites).await };
+    world.run_to_end("the script ends", running, 0);
+}
+
+pub(super) fn run(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
+    let sizes = pick(&mut prng, &[(1, 1), (1, 1), (1, 3), (1, 3), (3, 1)]);
+    let (mut world, sites) = start_sites(plan, shape, sizes, &mut prng);
     let ending = pick(&mut prng, &ENDINGS);
     world.note(|| format!("{sites:?}, {ending:?}"));
     let mut own = || Prng::new(prng.next_u64());

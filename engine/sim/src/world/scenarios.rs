@@ -13,6 +13,7 @@ use crate::programs::{self, mover};
 use crate::shape::Situation;
 
 mod availability;
+mod replicas;
 
 const SEEDS: std::ops::Range<u64> = 1..7;
 const SECOND: u64 = 1_000 * MS;

@@ -149,7 +149,7 @@ impl Store {
                 times,
             },
         );
-        if is_repair {
+        if is_repair && !mutant("K34") {
             let sealed = self.sealed_log(log).expect("it was opened");
             for file in corrupt_files {
                 if self.logs[sealed].segments.at_base(file).is_some() {

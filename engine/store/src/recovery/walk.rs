@@ -265,7 +265,7 @@ impl Walk<'_> {
             return Ok(());
         }
         let (base, epoch) = (last.base_offset, last.epoch);
-        if start < self.durable && self.log.epochs.last() < Some(epoch) {
+        if start < self.durable && self.log.epochs.last() < Some(epoch) && !mutant("J16") {
             // The marks have lost this epoch, and without it the log accepts no repair.
             self.log.epochs.note(epoch, base);
         }
@@ -281,7 +281,9 @@ impl Walk<'_> {
         if self.producers.saved.upto() < start {
             self.lose_producers(start);
             // The snapshot may have reached further, and a repair has to replay those batches.
-            self.replay_from = self.replay_from.min(start);
+            if !mutant("J17") {
+                self.replay_from = self.replay_from.min(start);
+            }
             self.snapshot = None;
             if self.producers.is_incomplete() {
                 // The next startup no longer finds this segment.

@@ -1,6 +1,6 @@
 //! Generations of a compacted log through crashes, missing files, retention and a full disk.
 
-use highwater_base::disk::BootDisk;
+use highwater_base::disk::{BootDisk, DiskOperation, DiskRequest};
 use highwater_base::prng::Prng;
 use highwater_base::record_batch::patch_offset_and_epoch;
 use highwater_base::{BatchHeader, Epoch, GenerationId, Offset};
@@ -132,6 +132,35 @@ fn a_crash_during_a_swap_loses_no_record() {
         assert_eq!(offsets(&mut world, log), [0, 1, 2, 3, 4, 5], "seed {seed}");
         assert_eq!(world.store.all_holes(log), [], "seed {seed}");
     }
+}
+
+#[test]
+fn a_ready_draft_has_a_durable_manifest() {
+    let (mut world, log) = world_with(spec(0, config()), 2);
+    write_draft(&mut world, log, 2);
+    assert!(world.disk.after_power_loss().exists(&file(2, "manifest")));
+}
+
+#[test]
+fn the_former_generation_stays_until_the_mark_of_the_next_is_durable() {
+    let (mut world, log) = world_with(spec(0, config()), 6);
+    compact(&mut world, log, 3);
+    world.outlast_removals();
+    write_draft(&mut world, log, 6);
+    assert!(world.store.adopt_draft(log));
+
+    // The disk executes everything but the write of the mark.
+    world.end_turn();
+    let is_no_write = |it: &DiskRequest| !matches!(it.operation, DiskOperation::Write { .. });
+    while let Some(at) = world.pending.iter().position(is_no_write) {
+        world.execute(at);
+    }
+    assert_eq!(world.store.generation_id(log), Some(id(3)));
+    assert!(world.disk.exists(&file(3, "manifest")));
+
+    world.outlast_removals();
+    assert_eq!(world.store.generation_id(log), Some(id(6)));
+    assert!(!world.disk.exists(&file(3, "manifest")));
 }
 
 #[test]
@@ -284,6 +313,41 @@ fn a_scrub_continues_in_a_generation_that_is_reopened() {
         world.pass_ms(1_000);
     }
     assert_eq!(world.store.all_holes(log).len(), 1);
+}
+
+#[test]
+fn a_repair_does_not_forget_a_file_that_is_found_corrupt_meanwhile() {
+    let (mut world, log) = world_with(spec(0, config()), 6);
+    compact(&mut world, log, 6);
+    world.outlast_removals();
+    let manifest = world
+        .store
+        .manifest(log, id(6))
+        .expect("it has one")
+        .clone();
+    let begun = world.store.begin_draft(log, id(6), 0);
+    begun.expect("a repair needs no room");
+
+    world
+        .disk
+        .flip(&file(6, "00000000000000000004-0.log"), 2, 1);
+    world.store.set_scrub(ScrubConfig {
+        bytes_per_second: 1 << 30,
+        interval_ms: 0,
+    });
+    world.store.request_scrub(world.now.wall_ms);
+    while world.store.scrub_progress().passes == 0 {
+        world.pass_ms(1_000);
+        world.settle();
+    }
+    assert!(world.store.needs_repair(log, Offset(4)));
+
+    world.store.finish_draft(log, manifest);
+    world.settle();
+    assert!(world.store.adopt_draft(log));
+    world.settle();
+    assert!(!world.store.has_draft(log), "the repair has ended");
+    assert!(world.store.needs_repair(log, Offset(4)));
 }
 
 #[test]

@@ -155,6 +155,25 @@ fn a_pass_is_due_after_the_interval() {
     assert!(world.store.scrub_progress().bytes > ended.bytes);
 }
 
+#[test]
+fn a_pass_from_before_the_clock_was_set_back_answers_no_request() {
+    let mut world = stopped();
+    start(&mut world, 10 << 20);
+    world.store.set_scrub(ScrubConfig {
+        bytes_per_second: 10 << 20,
+        interval_ms: 3_600_000,
+    });
+    assert_eq!(scrub(&mut world, 2000).passes, 1);
+
+    world.now.wall_ms -= 600_000;
+    world.store.request_scrub(world.now.wall_ms);
+    for _ in 0..1000 {
+        world.pass_ms(10);
+        world.settle();
+    }
+    assert_eq!(world.store.scrub_progress().passes, 2);
+}
+
 /// What is settled ends with one segment, and the next is sealed before any of it is written.
 #[test]
 fn a_segment_that_is_still_to_be_written_is_no_hole() {

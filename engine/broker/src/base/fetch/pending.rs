@@ -302,3 +302,38 @@ impl PendingFetch {
         !self.last_round || !now.reached(self.deadline_ns)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use highwater_port::ConnectionId;
+    use highwater_wire::ApiKey;
+
+    use super::*;
+
+    /// The bucket may be down, and the later responses of the connection wait behind the fetch.
+    #[test]
+    fn a_fetch_that_is_due_waits_less_for_the_bucket_than_for_the_disk() {
+        let at_ms = |ms: u64| Now {
+            monotonic_ns: ms * 1_000_000,
+            wall_ms: 0,
+        };
+        for (in_bucket, wait_ms) in [(true, 100), (false, 1000)] {
+            let mut fetch = PendingFetch::new(Request {
+                connection: ConnectionId(1),
+                sequence: 0,
+                api_key: ApiKey::Fetch,
+                version: 12,
+                correlation_id: 0,
+            });
+            fetch.last_round = true;
+            fetch.reads.push(PartitionRead {
+                locating: true,
+                in_bucket,
+                ..PartitionRead::failed(ErrorCode::None)
+            });
+
+            let waits = [0, wait_ms - 1, wait_ms].map(|ms| fetch.waits_for_position(at_ms(ms)));
+            assert_eq!(waits, [true, true, false], "in the bucket: {in_bucket}");
+        }
+    }
+}

@@ -160,3 +160,33 @@ impl Balancing {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use highwater_meta::record::MetadataRecord;
+    use highwater_store::StoreConfig;
+
+    use super::*;
+    use crate::test_shard::TestShard;
+
+    #[test]
+    fn a_node_in_maintenance_does_not_count_as_down() {
+        let mut test = TestShard::new(StoreConfig::default());
+        test.join_cluster(&[1]);
+        let (now, core) = (test.now, &mut test.shard.core);
+        core.image.apply(&MetadataRecord::BrokerConfig {
+            node_id: Some(3),
+            config: vec![(highwater_wire::NODE_MODE.into(), "maintenance".into())],
+        });
+        for node in [2, 3] {
+            core.cluster_view().lose(now, NodeId(node));
+        }
+
+        let mut balancing = Balancing::default();
+        balancing.note_outages(core, now);
+        let down = balancing.healing.down.lasting(now, 0);
+        assert_eq!(down, BTreeSet::from([NodeId(2)]));
+    }
+}

@@ -376,3 +376,33 @@ impl MetadataLog {
         cx.out.start_again();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use highwater_base::record_batch::patch_offset_and_epoch;
+    use highwater_base::{AlignedBuffer, Epoch};
+    use highwater_port::MemoryHost;
+
+    use super::*;
+    use crate::testing::{TestNode, batch};
+
+    /// A read skips a hole. To repeat it at once would keep core 0 from repairing the hole.
+    #[test]
+    fn the_reader_pauses_after_a_read_that_has_skipped_the_next_batch() {
+        let mut node = TestNode::new(1, &[("orders", 1)]);
+        let (_, log) = node.log_of("orders", 0);
+        let MemoryHost { service, out, .. } = &mut node.cores[0].host;
+        let cx = &mut service.split(node.now, out).1;
+
+        let mut bytes = batch(10);
+        patch_offset_and_epoch(&mut bytes, Offset(1), Epoch(0));
+        let buffer = Rc::new(AlignedBuffer::with_capacity(4096));
+        let later = BufferSlice::new(Rc::clone(&buffer), buffer.append(&bytes), bytes.len());
+
+        let mut reader = MetadataLog::new(log, Offset::ZERO, 1);
+        assert!(reader.read_done(cx, Ok(later)).is_empty());
+        assert_eq!(reader.reader, Reader::RetryAt(node.now.plus_ms(RETRY_MS)));
+    }
+}

@@ -232,6 +232,7 @@ impl ClusterStart {
 mod tests {
     use highwater_base::{ClusterId, PartitionIndex, TopicId};
     use highwater_meta::config::TopicConfig;
+    use highwater_meta::image::tiers::Phase;
     use highwater_meta::record::PlacedPartition;
     use highwater_sim_disk::SimDisk;
 
@@ -362,6 +363,18 @@ mod tests {
         // It is unlimited while only nodes are left that have published nothing.
         in_force.dedup();
         assert_eq!(in_force, [9000, -1, 9000]);
+    }
+
+    #[test]
+    fn the_survivor_only_reads_the_bucket() {
+        let mut image = image();
+        let owner = [3; 16];
+        (image.tiers.owner, image.tiers.phase) = (Some(owner), Phase::Active);
+        assert_eq!(image.tiers.writer(), Some(owner));
+
+        let records = plan(&image, &[1]);
+        apply(&mut image, &records);
+        assert_eq!(image.tiers.writer(), None);
     }
 
     #[test]

@@ -167,3 +167,32 @@ fn a_vote_in_doubt_makes_the_candidate_wait_for_the_other_voters() {
     );
     assert_eq!(elect(|term, _| Some(Ballot::Abstains { term })), (0, false));
 }
+
+/// Whether a voter whose log ends at offset 9 votes for a candidate in term 2.
+fn votes_for(elector: &mut Elector, now_ns: u64, candidate: NodeId, end: i64) -> bool {
+    let [mine, position] = [9, end].map(|end| Position {
+        epoch: Epoch(1),
+        end: Offset(end),
+    });
+    let request = Ballot::RequestVote {
+        term: Epoch(2),
+        position,
+        voters: elector.voters().version,
+    };
+    elector.receive(now_ns, candidate, request, mine, &mut Vec::new());
+    elector.vote.candidate == Some(candidate)
+}
+
+#[test]
+fn a_voter_gives_one_vote_in_a_term() {
+    let mut elector = elector(NodeId(1), &[1, 2, 3], Epoch(1));
+    assert!(votes_for(&mut elector, 1 << 40, NodeId(2), 9));
+    assert!(!votes_for(&mut elector, 2 << 40, NodeId(3), 9));
+}
+
+#[test]
+fn a_voter_votes_for_no_shorter_log() {
+    let mut elector = elector(NodeId(1), &[1, 2, 3], Epoch(1));
+    assert!(!votes_for(&mut elector, 1 << 40, NodeId(2), 8));
+    assert!(votes_for(&mut elector, 2 << 40, NodeId(3), 9));
+}

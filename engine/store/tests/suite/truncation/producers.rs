@@ -132,3 +132,13 @@ fn changed_state_is_rejected_or_harmless() {
     }
     assert!((1..300).contains(&accepted), "{accepted}");
 }
+
+/// The committed end jumps, and a consumer may wait at the former one.
+#[test]
+fn a_reset_wakes_the_readers_of_the_log() {
+    let mut follower = resetting();
+    follower.world.events.clear();
+    follower.world.outlast_removals();
+    assert!(follower.world.store.is_reset_to(follower.log, FIRST));
+    assert_eq!(follower.world.located(), 1);
+}

@@ -145,6 +145,7 @@ impl Leader {
             .map_or(0, |it| it.end.min(head.body.complete_at));
         if self.settings.role == Role::Compacted
             && own_from < previous_end.min(store.log_end(log).0)
+            && !mutant("O75")
         {
             return Some(Verdict::Conflicts(start));
         }

@@ -295,6 +295,7 @@ impl Leader {
             && head.previous.is_some()
             && verdict != Verdict::Outdated
             && (is_of_other || verdict != Verdict::Agrees)
+            && !mutant("O76")
         {
             edits.push(Edit::Restart {
                 complete_at: self.uploadable_end(cx.store),
