@@ -1,4 +1,5 @@
-//! What ConsumerGroupDescribe, ShareGroupDescribe and StreamsGroupDescribe have in common.
+//! The handler of ConsumerGroupDescribe, ShareGroupDescribe and StreamsGroupDescribe. The file of each API
+//! calls [`describe_handler`] with the fields that only its kind of group has.
 
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
@@ -53,6 +54,121 @@ pub(super) trait Layout: Send + 'static {
     /// Encodes the response with `count` default groups.
     fn encode_response(request: &Request, count: usize, bytes: &mut Vec<u8>) -> Encoded;
 }
+
+/// Defines `handle` and the [`Layout`] of one API. It is a macro because each schema generates its own
+/// types for the same fields.
+///
+/// `$group` and `$member` return a `DescribedGroup` and a `Member` of the module `$wire`, with the fields of
+/// this kind only.
+macro_rules! describe_handler {
+    ($kind:ident, $wire:ident::{$request:ident, $response:ident}, $group:ident, $member:ident) => {
+        pub(super) use handler::handle;
+
+        mod handler {
+            use bumpalo::Bump;
+            use highwater_groups::{DescribedConsumer, GroupKind};
+            use highwater_wire::Array;
+
+            use super::$wire;
+            use crate::base::request::{Arrived, Request};
+            use crate::core::{Core, Encoded};
+            use crate::parts::long_responses::{Slice, encode_row};
+            use crate::shard::handlers::group_descriptions::{GroupRow, Layout, describe_each};
+            use crate::shard::handlers::{Context, Handled, Owners};
+
+            pub fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
+                let decoded = arrived.decode($wire::$request::parse)?;
+                let includes_operations = decoded.include_authorized_operations;
+                describe_each::<Schema>(cx, arrived, decoded.group_ids, includes_operations)
+            }
+
+            struct Schema;
+
+            impl Layout for Schema {
+                const KIND: GroupKind = GroupKind::$kind;
+
+                fn encode_member(
+                    core: &Core,
+                    request: &Request,
+                    row: &GroupRow,
+                    member: &DescribedConsumer,
+                    members: &mut Slice,
+                ) -> Encoded {
+                    let arena = &Bump::new();
+                    let member = $wire::Member {
+                        member_id: &member.member,
+                        rack_id: member.rack.as_deref(),
+                        member_epoch: member.epoch,
+                        client_id: &member.client_id,
+                        client_host: &member.client_host,
+                        ..super::$member(core.access(request), arena, row, member)
+                    };
+                    members.push(request, &member)
+                }
+
+                fn encode_group(
+                    request: &Request,
+                    row: &GroupRow,
+                    count: usize,
+                    bytes: &mut Vec<u8>,
+                ) -> Encoded {
+                    let arena = &Bump::new();
+                    let members = vec![$wire::Member::default(); count];
+                    let group = match &row.group {
+                        Ok(group) => $wire::DescribedGroup {
+                            group_id: &row.id,
+                            group_state: group.state,
+                            group_epoch: group.epoch,
+                            assignment_epoch: group.assignment_epoch,
+                            members: Array::from(&members),
+                            authorized_operations: row.authorized_operations,
+                            ..super::$group(arena, group)
+                        },
+                        Err(rejection) => $wire::DescribedGroup {
+                            group_id: &row.id,
+                            error_code: rejection.code.code(),
+                            error_message: Some(&rejection.message),
+                            ..Default::default()
+                        },
+                    };
+                    encode_row(request, &group, bytes)
+                }
+
+                fn encode_response(
+                    request: &Request,
+                    count: usize,
+                    bytes: &mut Vec<u8>,
+                ) -> Encoded {
+                    let rows = vec![$wire::DescribedGroup::default(); count];
+                    let response = $wire::$response {
+                        groups: Array::from(&rows),
+                        ..Default::default()
+                    };
+                    response.encode(request.version, bytes)
+                }
+            }
+        }
+    };
+}
+pub(super) use describe_handler;
+
+/// The `Assignment` of the module `$wire`, with the known topics that the client may describe.
+macro_rules! described_assignment {
+    ($wire:ident, $access:expr, $arena:expr, $partitions:expr) => {{
+        let topics = super::group_members::visible($access, $arena, $partitions);
+        let rows = topics.filter_map(|(topic_id, name, partitions)| {
+            Some($wire::TopicPartitions {
+                topic_id,
+                topic_name: name?,
+                partitions,
+            })
+        });
+        $wire::Assignment {
+            topic_partitions: super::list($arena, rows),
+        }
+    }};
+}
+pub(super) use described_assignment;
 
 struct Descriptions<L> {
     ids: Names,

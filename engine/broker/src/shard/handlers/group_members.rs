@@ -29,6 +29,68 @@ pub(super) fn bounded(message: &str) -> &str {
     &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]
 }
 
+/// The heartbeat of a decoded request, with the fields that every kind of group has.
+pub(super) fn heartbeat_of(
+    group: &str,
+    member: &str,
+    epoch: i32,
+    rack: Option<&str>,
+) -> ConsumerHeartbeat {
+    ConsumerHeartbeat {
+        group: group.to_owned(),
+        member: member.to_owned(),
+        epoch,
+        rack: rack.map(String::from),
+        ..Default::default()
+    }
+}
+
+/// The response of type `$response` to a heartbeat, with the fields that every kind of group has. It is a
+/// macro because each schema generates its own types for them.
+macro_rules! heartbeat_response {
+    ($wire:ident::$response:ident, $outcome:expr) => {
+        match $outcome {
+            Ok(answer) => $wire::$response {
+                member_id: answer.member.as_str().into(),
+                member_epoch: answer.epoch,
+                heartbeat_interval_ms: answer.interval_ms,
+                ..Default::default()
+            },
+            Err(rejection) => $wire::$response {
+                error_code: rejection.code.code(),
+                error_message: Some(super::group_members::bounded(&rejection.message)),
+                ..Default::default()
+            },
+        }
+    };
+}
+pub(super) use heartbeat_response;
+
+/// The encoder of the responses to a member that gets partitions. `$row` is the type of one topic.
+macro_rules! assignment_encoder {
+    ($wire:ident::{$response:ident, $row:ident}) => {
+        |to: crate::core::Respond<'_>, outcome: &super::group_members::Outcome| {
+            let arena = &bumpalo::Bump::new();
+            let access = to.core.access(&to.held.request);
+            let mut response = super::group_members::heartbeat_response!($wire::$response, outcome);
+
+            if let Ok(answer) = outcome
+                && let Some(assigned) = &answer.assignment
+            {
+                let topics = super::group_members::visible(access, arena, assigned);
+                let rows = topics.map(|(topic_id, _, partitions)| $wire::$row {
+                    topic_id,
+                    partitions,
+                });
+                let topic_partitions = super::list(arena, rows);
+                response.assignment = Some($wire::Assignment { topic_partitions });
+            }
+            response.encode(to.version, to.bytes)
+        }
+    };
+}
+pub(super) use assignment_encoder;
+
 /// Whether the client may be a member of such a group.
 pub(super) fn check_member(
     core: &Core,

@@ -1,76 +1,19 @@
 //! StreamsGroupDescribe (key 89): Streams groups with their topologies and members.
 
 use bumpalo::Bump;
-use highwater_groups::{DescribedConsumer, GroupKind, ManagedTopic, Topology};
-use highwater_wire::Array;
+use highwater_groups::{DescribedConsumer, DescribedConsumerGroup, ManagedTopic, Topology};
 use highwater_wire::streams_group_describe as wire;
 
-use super::group_descriptions::{GroupRow, Layout, describe_each};
-use super::{Handled, list};
-use crate::base::request::{Arrived, Request};
-use crate::core::{Core, Encoded};
-use crate::parts::context::Context;
-use crate::parts::long_responses::{Slice, encode_row};
-use crate::shard::Owners;
+use super::group_descriptions::{GroupRow, describe_handler};
+use super::list;
+use crate::core::access::Access;
 
-pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
-    let decoded = arrived.decode(wire::StreamsGroupDescribeRequest::parse)?;
-    let includes_operations = decoded.include_authorized_operations;
-    describe_each::<StreamsGroups>(cx, arrived, decoded.group_ids, includes_operations)
-}
+describe_handler!(Streams, wire::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse}, group, member);
 
-struct StreamsGroups;
-
-impl Layout for StreamsGroups {
-    const KIND: GroupKind = GroupKind::Streams;
-
-    fn encode_member(
-        _: &Core,
-        request: &Request,
-        row: &GroupRow,
-        described: &DescribedConsumer,
-        members: &mut Slice,
-    ) -> Encoded {
-        let topology = row.group.as_ref().ok().and_then(|it| it.topology.as_ref());
-        members.push(request, &member(topology, &Bump::new(), described))
-    }
-
-    fn encode_group(
-        request: &Request,
-        row: &GroupRow,
-        count: usize,
-        bytes: &mut Vec<u8>,
-    ) -> Encoded {
-        let arena = &Bump::new();
-        let members = vec![wire::Member::default(); count];
-        let group = match &row.group {
-            Ok(group) => wire::DescribedGroup {
-                group_id: &row.id,
-                group_state: group.state,
-                group_epoch: group.epoch,
-                assignment_epoch: group.assignment_epoch,
-                topology: group.topology.as_ref().map(|it| topology(arena, it)),
-                members: Array::from(&members),
-                authorized_operations: row.authorized_operations,
-                ..Default::default()
-            },
-            Err(rejection) => wire::DescribedGroup {
-                group_id: &row.id,
-                error_code: rejection.code.code(),
-                error_message: Some(&rejection.message),
-                ..Default::default()
-            },
-        };
-        encode_row(request, &group, bytes)
-    }
-
-    fn encode_response(request: &Request, count: usize, bytes: &mut Vec<u8>) -> Encoded {
-        let rows = vec![wire::DescribedGroup::default(); count];
-        let response = wire::StreamsGroupDescribeResponse {
-            groups: Array::from(&rows),
-            ..Default::default()
-        };
-        response.encode(request.version, bytes)
+fn group<'a>(arena: &'a Bump, group: &'a DescribedConsumerGroup) -> wire::DescribedGroup<'a> {
+    wire::DescribedGroup {
+        topology: group.topology.as_ref().map(|it| topology(arena, it)),
+        ..Default::default()
     }
 }
 
@@ -100,10 +43,16 @@ fn topology<'a>(arena: &'a Bump, it: &'a Topology) -> wire::Topology<'a> {
 }
 
 fn member<'a>(
-    topology: Option<&Topology>,
+    _: Access<'a>,
     arena: &'a Bump,
+    group: &GroupRow,
     it: &'a DescribedConsumer,
 ) -> wire::Member<'a> {
+    let topology = group
+        .group
+        .as_ref()
+        .ok()
+        .and_then(|it| it.topology.as_ref());
     let row = |(id, numbers): (String, Vec<i32>)| wire::TaskIds {
         subtopology_id: arena.alloc_str(&id),
         partitions: list(arena, numbers),
@@ -117,11 +66,6 @@ fn member<'a>(
         }
     };
     let mut member = wire::Member {
-        member_id: &it.member,
-        rack_id: it.rack.as_deref(),
-        member_epoch: it.epoch,
-        client_id: &it.client_id,
-        client_host: &it.client_host,
         assignment: assignment(&it.assigned),
         target_assignment: assignment(&it.target),
         ..Default::default()

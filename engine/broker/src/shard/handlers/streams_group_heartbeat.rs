@@ -13,13 +13,14 @@ use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_security::acl::ResourceType;
 use highwater_wire::{Array, streams_group_heartbeat as wire};
 
-use super::group_members::{Outcome, bounded, send_heartbeat};
+use super::group_members::{
+    Outcome, bounded, check_member, heartbeat_of, heartbeat_response, send_heartbeat,
+};
 use super::{Handled, check_entries, list};
 use crate::base::request::{Arrived, Request};
 use crate::core::{Core, Encoded, Respond};
 use crate::parts::context::Context;
 use crate::shard::Owners;
-use crate::shard::handlers::group_members::check_member;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(wire::StreamsGroupHeartbeatRequest::parse)?;
@@ -34,12 +35,13 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     )?;
     let heartbeat = extension(cx.core, &arrived.request, &decoded).map(|it| ConsumerHeartbeat {
         extension: Extension::Streams(it),
-        group: decoded.group_id.to_owned(),
-        member: decoded.member_id.to_owned(),
-        epoch: decoded.member_epoch,
-        rack: decoded.rack_id.map(String::from),
         rebalance_timeout_ms: Some(decoded.rebalance_timeout_ms).filter(|ms| *ms >= 0),
-        ..Default::default()
+        ..heartbeat_of(
+            decoded.group_id,
+            decoded.member_id,
+            decoded.member_epoch,
+            decoded.rack_id,
+        )
     });
     send_heartbeat(cx, arrived, heartbeat, encode);
     Ok(())
@@ -143,19 +145,7 @@ fn add_tasks<'a>(
 
 fn encode(to: Respond<'_>, outcome: &Outcome) -> Encoded {
     let arena = &Bump::new();
-    let mut response = match outcome {
-        Ok(it) => wire::StreamsGroupHeartbeatResponse {
-            member_id: &it.member,
-            member_epoch: it.epoch,
-            heartbeat_interval_ms: it.interval_ms,
-            ..Default::default()
-        },
-        Err(it) => wire::StreamsGroupHeartbeatResponse {
-            error_code: it.code.code(),
-            error_message: Some(bounded(&it.message)),
-            ..Default::default()
-        },
-    };
+    let mut response = heartbeat_response!(wire::StreamsGroupHeartbeatResponse, outcome);
     let streams = outcome.as_ref().ok().and_then(|it| it.streams.as_ref());
     if let Some(streams) = streams {
         add_tasks(&mut response, arena, streams);
