@@ -17,6 +17,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, RwLock};
 
 use highwater_base::AlignedBuffer;
+use highwater_base::SharedSlice;
 use highwater_base::disk::{DiskCompletion, DiskError, DiskToken};
 use highwater_base::limits::BLOCK_BYTES;
 
@@ -42,7 +43,7 @@ pub(crate) enum Task {
     Create {
         path: PathBuf,
         size_bytes: u64,
-        first: Vec<u8>,
+        first: SharedSlice,
         is_essential: bool,
     },
     /// Renames are done by the same thread, so that the file has one of the two names meanwhile.
@@ -169,6 +170,9 @@ fn serve(jobs: &Mutex<Receiver<Job>>, shared: &Shared) {
                 perform(&job.task, shared)
             }
         };
+
+        // The core may reuse a lent buffer as soon as it has the completion.
+        drop(job.task);
         job.reply.push_completion(DiskCompletion {
             token: job.token,
             result: result.map(|()| 0).map_err(|error| disk_error(&error)),
@@ -207,7 +211,7 @@ fn perform(task: &Task, shared: &Shared) -> io::Result<()> {
             first,
             is_essential,
         } => {
-            let create = || create(path, *size_bytes, first, shared.direct);
+            let create = || create(path, *size_bytes, first.bytes(), shared.direct);
             match is_essential {
                 true => reserve.run_essential(*size_bytes, create),
                 false => reserve.run_ordinary(create),

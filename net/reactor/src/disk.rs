@@ -17,10 +17,10 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
-use highwater_base::AlignedBuffer;
 use highwater_base::disk::{
     DiskCompletion, DiskOperation, DiskRequest, DiskToken, FileId, WriteClass,
 };
+use highwater_base::{AlignedBuffer, BufferSlice};
 use highwater_port::Service;
 use monoio::buf::{IoBuf, IoBufMut};
 use monoio::fs::File;
@@ -126,8 +126,9 @@ pub(crate) fn dispatch<S: Service>(core: &Rc<Core<S>>, requests: &mut Vec<DiskRe
                 first_len,
                 is_essential,
             } => {
+                // The first appends may have megabytes, and one turn may create several files.
                 let len = first_len.min(first_block.filled());
-                let first = first_block.slice(0, len).to_vec();
+                let first = BufferSlice::new(first_block, 0, len).lend();
                 with_paths(core, token, file, |path, former| Task::Create {
                     path: former.unwrap_or(path),
                     size_bytes,
