@@ -11,6 +11,7 @@ pub mod envelope;
 pub mod fetch;
 pub mod identity;
 pub mod import;
+pub mod jobs;
 pub mod log_facts;
 pub mod log_map;
 pub mod memory_budget;

@@ -28,6 +28,7 @@ use crate::base::cluster_view::ClusterView;
 use crate::base::connection::Answer;
 use crate::base::connections::Connections;
 use crate::base::identity::NodeIdentity;
+use crate::base::jobs::Jobs;
 use crate::base::log_facts::{Leadership, LogFacts, Tenant};
 use crate::base::log_map::LogMap;
 use crate::base::message::{CoreCounters, Message};
@@ -87,6 +88,7 @@ pub struct Core {
     /// Store events and effects of the replicator. Only `service` takes from this queue, and it empties the
     /// queue before the next input.
     pub effects: VecDeque<Effect>,
+    pub jobs: Jobs,
     /// On core 0: the offset up to which every core has applied the metadata log.
     pub metadata_applied: Offset,
     pub stop: Stop,

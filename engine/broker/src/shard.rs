@@ -26,6 +26,7 @@ use highwater_store::{Store, StoreEvent};
 use crate::base::cluster_view::ClusterView;
 use crate::base::connections::Connections;
 use crate::base::identity::NodeIdentity;
+use crate::base::jobs::Jobs;
 use crate::base::log_map::LogMap;
 use crate::base::message::{CoreCounters, Message};
 use crate::base::meters::Meters;
@@ -149,6 +150,7 @@ impl Shard {
                 replicator,
                 founders: parts.founders,
                 effects: VecDeque::new(),
+                jobs: Jobs::default(),
                 metadata_applied: Offset::ZERO,
                 stop: Stop::Serving,
                 offline: OfflinePartitions::default(),

@@ -27,6 +27,10 @@ pub struct Step<'a, M> {
 }
 
 impl<M: From<Mail>> Step<'_, M> {
+    pub(crate) fn request_slice(&mut self, job: ReplicatorJob) {
+        self.effects.push_back(Effect::NeedsSlice(job));
+    }
+
     /// Sends mail from core 0 to every other core.
     pub(crate) fn broadcast(&mut self, cores: u16, mail: &Mail) {
         for core in (1..cores).map(CoreId) {
@@ -95,6 +99,18 @@ pub enum Effect {
     },
     /// A node that does not belong to this cluster was rejected, for this reason.
     PeerRejected(String),
+    /// The host has to call [`crate::Replicator::run_slice`] after it has served new inputs. One call covers
+    /// all requests for the same job until then.
+    NeedsSlice(ReplicatorJob),
+}
+
+/// Work of the replicator that runs in slices.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicatorJob {
+    /// Continues the sweep and the replicas' timers.
+    Sweep,
+    /// Reports many replicas that are not in sync.
+    InSyncReport,
 }
 
 /// Input from another node that this node did not apply.
@@ -149,10 +165,6 @@ pub enum Mail {
     MayJoin,
     /// To core 0: the controller has to know this.
     Report(Box<Report>),
-    /// From this same core: the next slice of the sweep and of the replicas' timers may run.
-    Slice,
-    /// From this same core: the report of many replicas that are not in sync may run.
-    InSyncSlice,
     /// It travels with a connection of another node, which is for the core that gets it.
     Connection,
 }

@@ -11,7 +11,7 @@ use highwater_consensus::Partition;
 use highwater_links::Link;
 use highwater_membership::SyncState;
 
-use crate::effect::{Effect, Mail, Step};
+use crate::effect::{Effect, Mail, ReplicatorJob, Step};
 use crate::replicator::Replicator;
 
 /// An election leaves replicas without a leader for a moment. Nobody is told of that.
@@ -89,7 +89,7 @@ pub(crate) struct InSync {
     has_news: bool,
     published: NodeSync,
     not_before_ns: u64,
-    /// A [`Mail::InSyncSlice`] is under way.
+    /// The report waits for a slice of [`ReplicatorJob::InSyncReport`], and needs no timer.
     awaits_slice: bool,
 }
 
@@ -165,8 +165,7 @@ impl Replicator {
         let listed = local.replicas.behind.len() + local.arriving.len() + in_sync.listed();
         if listed > self.tuning.logs_per_turn {
             in_sync.awaits_slice = true;
-            step.out
-                .continue_later(local.me.core, Mail::InSyncSlice.into());
+            step.request_slice(ReplicatorJob::InSyncReport);
         } else {
             self.publish_in_sync(step);
         }

@@ -41,7 +41,7 @@ mod validation;
 pub use control_plane::doubts::Doubts;
 pub use control_plane::{ControlPlane, ControlPlaneStart};
 pub use effect::Channel;
-pub use effect::{Effect, Mail, Rejection, Step};
+pub use effect::{Effect, Mail, Rejection, ReplicatorJob, Step};
 pub use health::{CoreHealth, HealthCondition};
 pub use highwater_gossip::{Liveness, Rumour};
 pub use in_sync::NodeSync;

@@ -12,7 +12,7 @@ use highwater_port::{ConnectError, ConnectionId};
 use highwater_store::LogId;
 
 use crate::control_plane::upgrade::Peers;
-use crate::effect::{Effect, Mail, Step};
+use crate::effect::{Effect, Mail, ReplicatorJob, Step};
 use crate::gossip::GossipState;
 use crate::health::Health;
 use crate::in_sync::InSync;
@@ -66,8 +66,6 @@ pub struct Replicator {
     pub(crate) in_sync: InSync,
     /// What the links have to say; empty between calls.
     pub(crate) heard: Vec<Event>,
-    /// A [`Mail::Slice`] is under way.
-    awaits_slice: bool,
 }
 
 impl Replicator {
@@ -84,7 +82,6 @@ impl Replicator {
             local: Local::new(start.identity, start.metadata, start.control, start.tuning),
             isolation: Isolation::default(),
             heard: Vec::new(),
-            awaits_slice: false,
         }
     }
 
@@ -322,13 +319,19 @@ impl Replicator {
             Mail::Down(nodes) => step.effects.push_back(Effect::Down(nodes)),
             Mail::CoreHealth(core, condition) => self.health.note(core, condition),
             Mail::Report(report) => self.local.report(step, *report),
-            Mail::Slice => {
-                self.awaits_slice = false;
+            Mail::Connection => unreachable!("it comes with a connection"),
+        }
+        self.flush(step);
+    }
+
+    /// Runs the slice that an [`Effect::NeedsSlice`] has requested.
+    pub fn run_slice<M: From<Mail>>(&mut self, step: &mut Step<'_, M>, job: ReplicatorJob) {
+        match job {
+            ReplicatorJob::Sweep => {
                 self.local.sweep.renew_budget();
                 self.tick_replicas(step);
             }
-            Mail::InSyncSlice => self.publish_in_sync(step),
-            Mail::Connection => unreachable!("it comes with a connection"),
+            ReplicatorJob::InSyncReport => self.publish_in_sync(step),
         }
         self.flush(step);
     }
@@ -432,14 +435,7 @@ impl Replicator {
             .replicas
             .tick(step.now, step.store, &mut self.local.out);
         if self.local.replicas.has_due_wakes(step.now) {
-            self.request_slice(step);
-        }
-    }
-
-    fn request_slice<M: From<Mail>>(&mut self, step: &mut Step<'_, M>) {
-        if !std::mem::replace(&mut self.awaits_slice, true) {
-            step.out
-                .continue_later(self.local.me.core, Mail::Slice.into());
+            step.request_slice(ReplicatorJob::Sweep);
         }
     }
 
@@ -485,7 +481,7 @@ impl Replicator {
         self.local.continue_sweep(step);
         // Several turns may end between two looks at the inputs, so only a slice continues a sweep.
         match self.local.sweep.deadline_ns() {
-            Some(_) => self.request_slice(step),
+            Some(_) => step.request_slice(ReplicatorJob::Sweep),
             None => self.local.sweep.renew_budget(),
         }
         if self.local.generations.has_work() {

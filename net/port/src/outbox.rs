@@ -192,7 +192,8 @@ impl<M> Outbox<M> {
     }
 
     /// Sends a message to the service's own core, which then takes another turn. Inputs that are ready
-    /// come first, so long work can proceed in steps without delaying them.
+    /// come first, so long work can proceed in steps without delaying them. A service has one such message
+    /// under way at a time.
     pub fn continue_later(&mut self, own: CoreId, message: M) {
         self.commands.push(Command::Continue(own, message));
     }

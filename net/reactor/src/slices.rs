@@ -51,9 +51,9 @@ pub(crate) struct Slices<M> {
     line: RefCell<VecDeque<Rc<Signal>>>,
     /// The first task of the line takes it while it parks.
     parking: Cell<Option<Parking>>,
-    /// The messages of `Outbox::continue_later`. A job has one at a time.
-    jobs: RefCell<VecDeque<M>>,
-    has_jobs: Signal,
+    /// The message of `Outbox::continue_later`. The service queues its jobs, so there is one at a time.
+    job: Cell<Option<M>>,
+    has_job: Signal,
 }
 
 impl<M> Slices<M> {
@@ -62,8 +62,8 @@ impl<M> Slices<M> {
             spent_ns: Cell::new(0),
             line: RefCell::default(),
             parking: Cell::new(Some(Parking::new().expect("an eventfd can be made"))),
-            jobs: RefCell::default(),
-            has_jobs: Signal::default(),
+            job: Cell::new(None),
+            has_job: Signal::default(),
         }
     }
 
@@ -79,8 +79,9 @@ impl<M> Slices<M> {
     }
 
     pub fn push_job(&self, message: M) {
-        self.jobs.borrow_mut().push_back(message);
-        self.has_jobs.set();
+        let earlier = self.job.replace(Some(message));
+        assert!(earlier.is_none(), "a service awaits one slice at a time");
+        self.has_job.set();
     }
 }
 
@@ -140,14 +141,13 @@ async fn serve_inputs<S: Service>(core: &Core<S>, parking: &mut Parking) {
     }
 }
 
-/// The task that steps background jobs in turn. In the line, many clients would starve it.
+/// The task that gives background jobs their slices. In the line, many clients would starve it.
 pub(crate) async fn run_jobs<S: Service>(core: Rc<Core<S>>) {
     let slices = &core.slices;
     let mut parking = Parking::new().expect("an eventfd can be made");
     loop {
-        let next = slices.jobs.borrow_mut().pop_front();
-        let Some(message) = next else {
-            slices.has_jobs.wait().await;
+        let Some(message) = slices.job.take() else {
+            slices.has_job.wait().await;
             continue;
         };
 

@@ -33,10 +33,6 @@ pub enum Message {
     Metadata(CommittedBatch),
     /// To core 0: the sender has applied the metadata log up to this offset.
     MetadataApplied { upto: Offset },
-    /// From this same core: the next logs may follow a batch of the metadata log.
-    MetadataSlice,
-    /// From core 0 to itself: a wide change may take its next step towards the metadata log.
-    ProposalSlice,
     /// To core 0: change the metadata.
     Change { ticket: u64, change: Box<Change> },
     /// From core 0: what came of it.
@@ -77,37 +73,23 @@ pub enum Message {
     Counters(Box<CoreCounters>),
     /// About the replicas of the cores.
     Replicator(highwater_replication::Mail),
-    /// From this same core: the cleaner may go on.
-    Compact,
-    /// From this same core: tiered storage may go on.
-    Tier,
     /// From the bucket's threads: the result of a job.
     Bucket(Box<highwater_tiering::host::Done>),
-    /// From this same core: the checkpointer with this ticket may go on.
-    CheckpointSlice(u64),
     /// A message about a checkpoint, with the node that sent it.
     Checkpoint(
         NodeId,
         Box<highwater_tiering::checkpointer::messages::Envelope>,
     ),
-    /// From this same core: batches wait to be decompressed, so it takes another turn.
-    Unpack,
-    /// From this same core: the next slice of the calls that are due may be sent.
-    CallSlice,
-    /// From this same core: the next slice of a long response may be encoded.
-    LongResponse,
-    /// From this same core: the replies to the queries of such a slice.
-    SliceReplies(Box<(Request, Vec<QueryResult>)>),
-    /// From this same core: what coordinators have returned for such a slice.
-    SliceResponses(Box<dyn Any + Send>),
+    /// From this same core: the first job of [`crate::base::jobs::Jobs`] may run a slice.
+    Slice,
+    /// From this same core: what partitions or coordinators have returned for a long response.
+    LongResponse(Box<dyn Any + Send>),
     /// From this same core, through another thread: the verdict on a password or a token.
     Verified(Box<crate::base::caller::Verified>),
     /// What the sender has charged to quotas: buckets and nanoseconds.
     Charges(Arc<[(u64, u64)]>),
     /// From the operations thread: a question, with the way back.
     Ops(Box<highwater_ops::OpenQuestion>),
-    /// From this same core: the next slice of such a question may run.
-    OpsSlice,
 }
 
 // A message and the tag of its envelope fit one slot of a ring. Box a variant that is larger.

@@ -2,14 +2,14 @@
 
 use std::collections::VecDeque;
 
-use highwater_base::{BatchHeader, CoreId, LookupMap, Now};
+use highwater_base::{BatchHeader, LookupMap, Now};
 use highwater_meta::config::TopicConfig;
-use highwater_port::Outbox;
 use highwater_store::LogId;
 use highwater_wire::unpack::Unpacker;
 
 use crate::base::batch_check::{BatchCheck, Refusal};
-use crate::base::message::{Message, ProducePart};
+use crate::base::jobs::{Job, Jobs};
+use crate::base::message::ProducePart;
 use crate::base::reads::PendingLookup;
 use crate::base::recompression::{Recompression, Recompressor};
 use crate::base::slab::Key;
@@ -36,8 +36,6 @@ pub struct Unpacking {
     produced: LookupMap<LogId, usize>,
     /// The unfinished check of the batch that is about to be the first in line.
     interrupted: Option<BatchCheck>,
-    /// [`Message::Unpack`] is on its way.
-    pub is_scheduled: bool,
     /// A batch has found the tail cache full, and the line rests until then.
     retry_at_ns: Option<u64>,
     /// Of the first in line.
@@ -249,15 +247,12 @@ impl Unpacking {
 
     /// The next turn may unpack as much again. If batches wait, it follows at once.
     #[inline]
-    pub fn end_turn(&mut self, core: CoreId, out: &mut Outbox<Message>) {
+    pub fn end_turn(&mut self, jobs: &mut Jobs) {
         self.unpacker.take_work();
         self.turn_work = 0;
         self.is_line_overdue = self.is_waiting();
-        if self.is_waiting()
-            && !self.lacks_memory()
-            && !std::mem::replace(&mut self.is_scheduled, true)
-        {
-            out.continue_later(core, Message::Unpack);
+        if self.is_waiting() && !self.lacks_memory() {
+            jobs.request(Job::Unpacking);
         }
     }
 }

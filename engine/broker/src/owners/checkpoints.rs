@@ -14,6 +14,7 @@ use highwater_tiering::checkpointer::{Input, Status};
 
 use self::office::{Mandate, Office};
 use self::participant::Participant;
+use crate::base::jobs::Job;
 use crate::base::message::Message;
 use crate::base::shutdown::Stop;
 use crate::core::Core;
@@ -57,6 +58,7 @@ impl Checkpoints {
         // Nothing that was sampled or read under another mandate counts.
         let mandate = Mandate::of(cx.core);
         if mandate != self.office.as_ref().map(|office| office.mandate) {
+            cx.core.jobs.cancel(Job::Checkpoint);
             self.office = mandate.map(|mandate| Box::new(Office::new(cx, mandate)));
         }
         if let Some(office) = &mut self.office {
@@ -100,9 +102,9 @@ impl Checkpoints {
         }
     }
 
-    /// [`Message::CheckpointSlice`] has arrived.
-    pub fn run_slice(&mut self, cx: &mut Context<'_>, ticket: u64) {
-        if let Some(office) = self.office_with(ticket) {
+    /// Runs a slice of [`Job::Checkpoint`].
+    pub fn run_slice(&mut self, cx: &mut Context<'_>) {
+        if let Some(office) = &mut self.office {
             office.run_slice(cx);
         }
     }

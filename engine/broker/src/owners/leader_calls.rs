@@ -13,7 +13,7 @@ use crate::policies::calls::{Caller, Purpose, destination};
 
 #[inline]
 pub fn end_turn(cx: &mut Context<'_>) {
-    if cx.policies.calls.deadline_ns().is_some() {
+    if cx.policies.calls.deadline_ns(&cx.core.jobs).is_some() {
         send(cx);
     }
 }
@@ -46,7 +46,7 @@ fn send(cx: &mut Context<'_>) {
             Some((ticket, ..)) => cx.policies.calls.send(cx.core, now, ticket, cx.out),
         }
     }
-    cx.policies.calls.pause(cx.core.id, now, cx.out);
+    cx.policies.calls.pause(&mut cx.core.jobs, now);
 }
 
 /// An envelope has come over a link.
@@ -198,9 +198,10 @@ mod tests {
             node.turn(0);
             assert_eq!(node.shard(0).intercept_calls().len(), sent);
 
-            let calls = &node.shard(0).policies.calls;
+            let shard = node.shard(0);
+            let (calls, jobs) = (&shard.policies.calls, &shard.core.jobs);
             assert_eq!(calls.next_due(now).map(|it| it.0), next);
-            assert_eq!(calls.deadline_ns().is_none(), next.is_some());
+            assert_eq!(calls.deadline_ns(jobs).is_none(), next.is_some());
         }
     }
 }

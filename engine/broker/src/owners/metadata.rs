@@ -35,6 +35,7 @@ use highwater_store::LogId;
 use self::backlog::Backlog;
 use self::changes::Changes;
 use self::controller::NodeMetadata;
+use crate::base::jobs::{Job, Jobs};
 use crate::base::message::{CommittedBatch, Message};
 use crate::owners::balancing::Balancing;
 use crate::owners::cluster::discovery::follow_nodes;
@@ -43,7 +44,7 @@ use crate::owners::replicas::throttles::limit_replication;
 use crate::parts::context::Context;
 use crate::parts::host::{Event, MetadataEvent};
 
-/// A core with more batches to apply no longer pauses between elections.
+/// A core with more batches to apply no longer pauses between elections or batches.
 const UNAPPLIED_MAX: usize = 1024;
 
 /// What one record has changed in the image.
@@ -88,8 +89,6 @@ pub(crate) struct Metadata {
     /// How many records of the first batch are applied.
     position: usize,
     pub backlog: Backlog,
-    /// A [`Message::MetadataSlice`] is under way, and nothing is applied until then.
-    is_paused: bool,
     /// Only on core 0.
     pub node: Option<NodeMetadata>,
 }
@@ -101,7 +100,6 @@ impl Metadata {
             unapplied: VecDeque::new(),
             position: 0,
             backlog: Backlog::default(),
-            is_paused: false,
             node,
         }
     }
@@ -126,26 +124,20 @@ impl Metadata {
         self.unapplied.push_back(batch);
     }
 
-    /// Whether [`Metadata::apply_next`] has work.
+    /// Whether [`Metadata::apply_next`] has work. Nothing is applied while [`Job::Metadata`] is queued.
     #[inline]
-    pub fn has_unapplied(&self) -> bool {
+    pub fn has_unapplied(&self, jobs: &Jobs) -> bool {
         let has_unread = self.node.as_ref().is_some_and(|it| it.log.has_unread());
-        (has_unread || !self.unapplied.is_empty()) && !self.is_paused
+        (has_unread || !self.unapplied.is_empty()) && !jobs.is_queued(Job::Metadata)
     }
 
-    /// Requests a slice and pauses if the backlog has jobs, and resumes otherwise. True if it pauses.
-    pub fn await_backlog(&mut self, cx: &mut Context<'_>) -> bool {
-        self.is_paused = false;
-        if !self.backlog.jobs.is_empty() {
-            self.pause(cx);
+    /// Pauses until the next slice if the backlog has work. True if it pauses.
+    pub fn await_backlog(&self, cx: &mut Context<'_>) -> bool {
+        let has_work = !self.backlog.jobs.is_empty();
+        if has_work {
+            cx.core.jobs.request(Job::Metadata);
         }
-        self.is_paused
-    }
-
-    fn pause(&mut self, cx: &mut Context<'_>) {
-        assert!(!self.is_paused, "one slice is under way at a time");
-        self.is_paused = true;
-        cx.out.continue_later(cx.core.id, Message::MetadataSlice);
+        has_work
     }
 
     /// Does one step: reads committed batches, applies one record to the image, or completes a batch.
@@ -156,7 +148,7 @@ impl Metadata {
             self.unapplied.extend(batches);
             // A long batch is read, decoded and applied in different turns.
             if was_decoding || self.node().log.is_decoding() {
-                self.pause(cx);
+                cx.core.jobs.request(Job::Metadata);
             }
             return None;
         };
@@ -174,7 +166,7 @@ impl Metadata {
             if self.backlog.count_record(cx.core, &applied.effect)
                 && self.unapplied.len() <= UNAPPLIED_MAX
             {
-                self.pause(cx);
+                cx.core.jobs.request(Job::Metadata);
             }
             return Some(applied);
         }
@@ -196,8 +188,17 @@ impl Metadata {
 
     fn complete_batch(&mut self, cx: &mut Context<'_>, upto: Offset) {
         self.unapplied.pop_front();
-        self.position = 0;
+        let records = std::mem::take(&mut self.position);
         self.backlog.end_batch();
+
+        // A core that has fallen behind catches up in slices, however small each batch is.
+        let is_behind = self.has_unapplied(&cx.core.jobs);
+        if self.backlog.count_batch(cx.core, records, is_behind)
+            && self.unapplied.len() <= UNAPPLIED_MAX
+        {
+            cx.core.jobs.request(Job::Metadata);
+        }
+
         match &mut self.node {
             Some(node) => node.applied_by(cx, METADATA_LEADER, upto),
             None => cx

@@ -15,6 +15,7 @@ use highwater_ops::figures::tier::{CoreTier, PartitionTier, TopicTier};
 use highwater_store::{LedgerImage, LogId, PartitionKey};
 use highwater_tiering::host::{Config, Done, Input, Output, Status, Tiering};
 
+use crate::base::jobs::Job;
 use crate::base::message::Message;
 use crate::base::shutdown::Stop;
 use crate::core::Core;
@@ -67,8 +68,6 @@ struct Fill {
 pub(crate) struct BucketHost {
     pub requests: requests::BucketRequests,
     pub proposals: resuming::Proposals,
-    /// A [`Message::Tier`] is on its way.
-    is_woken: bool,
     errors: u64,
     warn_at_ns: u64,
     /// When uploads began to fail.
@@ -79,7 +78,7 @@ impl BucketHost {
     pub fn deadline_ns(&self, core: &Core) -> Option<u64> {
         core.tiers
             .deadline_ns()
-            .filter(|_| !self.is_woken && core.stop == Stop::Serving)
+            .filter(|_| core.stop == Stop::Serving && !core.jobs.is_queued(Job::Tiering))
     }
 
     pub fn tick(&mut self, cx: &mut Context<'_>) {
@@ -87,15 +86,9 @@ impl BucketHost {
             .deadline_ns(cx.core)
             .is_some_and(|it| cx.now.reached(it))
         {
-            self.wake(cx);
+            cx.core.jobs.request(Job::Tiering);
         }
         cx.queries.expire_bucket_lookups(cx.core, cx.now, cx.out);
-    }
-
-    fn wake(&mut self, cx: &mut Context<'_>) {
-        if !std::mem::replace(&mut self.is_woken, true) {
-            cx.out.continue_later(cx.core.id, Message::Tier);
-        }
     }
 
     pub fn step(&mut self, cx: &mut Context<'_>, input: Input) {
@@ -105,7 +98,6 @@ impl BucketHost {
             return self.requests.finish(cx, *ticket, body);
         }
 
-        self.is_woken &= !matches!(input, Input::Tick);
         if cx.core.stop != Stop::Serving {
             return;
         }
@@ -176,7 +168,7 @@ impl BucketHost {
             }
         }
         if cx.core.tiers.has_work() && cx.core.stop == Stop::Serving {
-            self.wake(cx);
+            cx.core.jobs.request(Job::Tiering);
         }
     }
 

@@ -17,7 +17,7 @@ use crate::parts::host::requests::{Ask, ClientRequest, Route};
 use crate::parts::host::{Event, HostContext, LogEvent};
 use crate::parts::long_responses::inquiries::{Inquiry, begin as begin_inquiry};
 use crate::parts::long_responses::partitions::{PartitionRows, QueriedPartition};
-use crate::parts::long_responses::{LongResponses, Rows};
+use crate::parts::long_responses::{LongResponses, Rows, respond_at_once};
 use crate::parts::produce::Produces;
 use crate::parts::query::{Queries, TopicQuery};
 use crate::parts::queues::Queues;
@@ -109,6 +109,22 @@ impl Context<'_> {
             .gather(self.core, self.policies, held, encode, parts, self.out);
     }
 
+    /// Responds with rows that need no query. `long_bytes` is the memory of a response that takes several
+    /// slices, and `None` for one that is encoded at once.
+    pub fn respond_with(
+        &mut self,
+        request: Request,
+        mut rows: impl Rows + 'static,
+        long_bytes: Option<usize>,
+    ) {
+        match long_bytes {
+            Some(bytes) => self
+                .long_responses
+                .begin(self.core, request, Box::new(rows), bytes),
+            None => respond_at_once(self.core, &request, &mut rows, self.out),
+        }
+    }
+
     /// Queries partitions and responds with their rows, in slices if they are many.
     pub fn query_partitions(
         &mut self,
@@ -118,7 +134,7 @@ impl Context<'_> {
         if let Some(bytes) = rows.long_bytes() {
             return self
                 .long_responses
-                .begin(self.core, request, Box::new(rows), bytes, self.out);
+                .begin(self.core, request, Box::new(rows), bytes);
         }
 
         let parts = rows.next_queries(self.core, &request);

@@ -34,6 +34,7 @@ use highwater_store::{Appended, LogId};
 use self::loading::Loads;
 use self::pending_writes::PendingWrites;
 use crate::base::client_state::Limits;
+use crate::base::jobs::{HostJob, Job};
 use crate::base::log_facts::Tenant;
 use crate::base::message::{Message, ReplyTo};
 use crate::base::slab::{Key, Slab};
@@ -179,6 +180,8 @@ pub enum Event<'a> {
     Changed(&'static InternalTopic, &'a ChangeOutcome),
     /// The client of this request has disconnected.
     Disconnected(&'static InternalTopic, Key),
+    /// A job of this topic's host has got its slice.
+    Slice(&'static InternalTopic, HostJob),
     Verified(LogId, ProducerEpoch, Result<(), ErrorCode>),
 }
 
@@ -201,9 +204,9 @@ pub struct Host<C: Coordinator> {
     /// The requests that the coordinator has not answered, and an index of them by sender.
     pending: Slab<requests::Origin<C::Response>>,
     by_sender: BTreeSet<(CoreId, u64, Key)>,
-    /// Responses that wait for a [`requests::Mail::SendSlice`]. Connections bound them.
+    /// Responses that wait for a slice of [`HostJob::Send`]. Connections bound them.
     unsent: VecDeque<(Ticket, C::Response)>,
-    /// This core's mail to itself, from a wide request on. It waits for a [`requests::Mail::OwnSlice`].
+    /// This core's mail to itself, from a wide request on. It waits for [`HostJob::OwnMail`].
     own_mail: VecDeque<requests::Mail<C>>,
     /// The partitions that this core leads.
     logs: BTreeMap<u32, PendingWrites>,
@@ -283,13 +286,27 @@ impl<C: Coordinator> Host<C> {
                 self.input(cx, Input::Changed(outcome))
             }
             Event::Disconnected(topic, key) if topic == C::TOPIC => self.disconnected(cx, key),
+            Event::Slice(topic, job) if topic == C::TOPIC => self.run_slice(cx, job),
             Event::Verified(log, producer, verdict) => self.verified(cx, (log, producer), verdict),
             Event::Flush
             | Event::Confirm
             | Event::Log(..)
             | Event::Read(..)
             | Event::Changed(..)
+            | Event::Slice(..)
             | Event::Disconnected(..) => {}
+        }
+    }
+
+    fn request_slice(cx: &mut HostContext<'_>, job: HostJob) {
+        cx.core.jobs.request(Job::Host(C::TOPIC, job));
+    }
+
+    fn run_slice(&mut self, cx: &mut HostContext<'_>, job: HostJob) {
+        match job {
+            HostJob::Load => self.load_slice(cx),
+            HostJob::OwnMail => self.own_slice(cx),
+            HostJob::Send => self.send_slice(cx),
         }
     }
 

@@ -19,6 +19,7 @@ use highwater_wire::array::Element;
 use highwater_wire::writer::put_array_length;
 
 use crate::base::connection::Answer;
+use crate::base::jobs::Job;
 use crate::base::message::{Message, QueryResult};
 use crate::base::request::{HeldRequest, Request};
 use crate::base::request_order::State;
@@ -79,14 +80,6 @@ pub struct Slice {
 }
 
 impl Slice {
-    pub fn of<'a>(request: &Request, rows: &[impl Element<'a>]) -> Result<Slice, EncodeError> {
-        let mut slice = Slice::default();
-        for row in rows {
-            slice.push(request, row)?;
-        }
-        Ok(slice)
-    }
-
     pub fn rows(&self) -> usize {
         self.rows
     }
@@ -133,12 +126,15 @@ impl Slice {
         Ok(())
     }
 
+    /// Encodes a response that has only this slice of `rows`.
     fn encode_within(
         &self,
+        core: &Core,
         request: &Request,
-        blank: impl Fn(usize, &mut Vec<u8>) -> Encoded,
+        rows: &dyn Rows,
         bytes: &mut Vec<u8>,
     ) -> Encoded {
+        let blank = |count, bytes: &mut _| rows.encode_blank(core, request, count, bytes);
         let (head, tail) = surroundings(request, self.rows, blank)?;
         bytes.reserve(head.len() + self.bytes.len() + tail.len());
         for part in [&head]
@@ -186,17 +182,25 @@ fn surroundings(
     Ok((head, tail))
 }
 
-/// The content of a [`Message::SliceResponses`].
-enum Resumption {
+/// The content of a [`Message::LongResponse`]. The end of a gather sends it, because it has no access to
+/// the [`LongResponses`].
+enum Mail {
     /// A response has turned out to be long. Its connection has been charged with so many bytes.
     Begins(Request, Box<dyn Rows + Send>, usize),
-    /// For [`Rows::receive`].
-    Continues(Request, Box<dyn Any + Send>),
+    Continues(Request, Results),
 }
 
-impl Resumption {
+/// What a slice has waited for.
+enum Results {
+    /// For [`Rows::encode_slice`].
+    Partitions(Vec<QueryResult>),
+    /// For [`Rows::receive`].
+    Coordinators(Box<dyn Any + Send>),
+}
+
+impl Mail {
     fn send(self, core: &Core, out: &mut Outbox<Message>) {
-        out.continue_later(core.id, Message::SliceResponses(Box::new(self)));
+        out.mail(core.id, Message::LongResponse(Box::new(self)));
     }
 }
 
@@ -217,7 +221,16 @@ struct LongResponse {
     pieces: Vec<SendPiece>,
     /// What the connection has been charged for the rows that are not encoded yet.
     prepaid_bytes: usize,
-    awaits_replies: bool,
+    next: Next,
+}
+
+/// The next step of a [`LongResponse`].
+enum Next {
+    /// It asks for what its next rows need, or encodes them if they need nothing.
+    Ask,
+    /// It waits for [`Results`], and takes no slice meanwhile.
+    Wait,
+    Encode(Results),
 }
 
 /// The long responses of a core. Their parties' accounts limit their memory.
@@ -226,8 +239,22 @@ pub struct LongResponses {
     /// Oldest first.
     line: VecDeque<LongResponse>,
     serves_oldest: bool,
-    /// A [`Message::LongResponse`] is under way.
-    is_scheduled: bool,
+}
+
+/// Encodes all of `rows`, which need no query, and responds in this step.
+pub fn respond_at_once(
+    core: &mut Core,
+    request: &Request,
+    rows: &mut dyn Rows,
+    out: &mut Outbox<Message>,
+) {
+    core.respond(request, out, |core, bytes| {
+        let mut whole = rows.encode_slice(core, request, &[])?;
+        while !rows.is_empty() {
+            whole.append(rows.encode_slice(core, request, &[])?);
+        }
+        whole.encode_within(core, request, rows, bytes)
+    });
 }
 
 impl LongResponses {
@@ -239,11 +266,10 @@ impl LongResponses {
         request: Request,
         rows: Box<dyn Rows>,
         expected_bytes: usize,
-        out: &mut Outbox<Message>,
     ) {
         hold(core, &request, expected_bytes);
         self.enqueue(request, rows, expected_bytes);
-        self.schedule(core, out);
+        self.schedule(core);
     }
 
     fn enqueue(&mut self, request: Request, rows: Box<dyn Rows>, prepaid_bytes: usize) {
@@ -253,18 +279,33 @@ impl LongResponses {
             encoded_rows: 0,
             pieces: Vec::new(),
             prepaid_bytes,
-            awaits_replies: false,
+            next: Next::Ask,
         });
     }
 
-    fn schedule(&mut self, core: &Core, out: &mut Outbox<Message>) {
-        if !self.is_scheduled && self.line.iter().any(|it| !it.awaits_replies) {
-            self.is_scheduled = true;
-            out.continue_later(core.id, Message::LongResponse);
+    fn schedule(&self, core: &mut Core) {
+        if self.line.iter().any(|it| !matches!(it.next, Next::Wait)) {
+            core.jobs.request(Job::LongResponses);
         }
     }
 
     /// [`Message::LongResponse`] has arrived.
+    pub fn receive(&mut self, core: &mut Core, mail: Box<dyn Any + Send>) {
+        match *mail.downcast().expect("long responses send it") {
+            Mail::Begins(request, rows, bytes) => self.enqueue(request, rows, bytes),
+            Mail::Continues(request, results) => {
+                // The response is gone if its connection has closed.
+                let slot = |it: &Request| (it.connection, it.sequence);
+                let mut line = self.line.iter_mut();
+                if let Some(response) = line.find(|it| slot(&it.request) == slot(&request)) {
+                    response.next = Next::Encode(results);
+                }
+            }
+        }
+        self.schedule(core);
+    }
+
+    /// Runs a slice of [`Job::LongResponses`]: one step of one response.
     pub fn step(
         &mut self,
         core: &mut Core,
@@ -274,82 +315,45 @@ impl LongResponses {
         now: Now,
         out: &mut Outbox<Message>,
     ) {
-        self.is_scheduled = false;
         self.forget_closed(core);
         let Some(at) = self.choose() else { return };
 
         let response = &mut self.line[at];
-        let parts = response.rest.next_queries(core, &response.request);
-        let mut cx = HostContext {
-            now,
-            out,
-            core,
-            calls: &mut policies.calls,
-            guards: &mut policies.guards,
-            queries,
-        };
-        if response.rest.ask(coordinators, &mut cx, &response.request) {
-            response.awaits_replies = true;
-        } else if parts.is_empty() {
-            self.advance(core, at, &[], out);
-        } else {
-            response.awaits_replies = true;
-            let finish: Finish<_> = Box::new(|core, out, held, replies| {
-                let replies = Box::new((held.request, replies.into_vec()));
-                out.continue_later(core.id, Message::SliceReplies(replies));
-            });
-            let held = HeldRequest::bare(response.request);
-            queries.gather_for(core, policies, held, finish, parts, out);
-        }
-        self.schedule(core, out);
-    }
-
-    /// [`Message::SliceReplies`] has arrived.
-    pub fn replied(
-        &mut self,
-        core: &mut Core,
-        request: &Request,
-        replies: &[QueryResult],
-        out: &mut Outbox<Message>,
-    ) {
-        self.forget_closed(core);
-        if let Some(at) = self.position(request) {
-            self.advance(core, at, replies, out);
-            self.schedule(core, out);
-        }
-    }
-
-    /// [`Message::SliceResponses`] has arrived.
-    pub fn resume(
-        &mut self,
-        core: &mut Core,
-        message: Box<dyn Any + Send>,
-        out: &mut Outbox<Message>,
-    ) {
-        self.forget_closed(core);
-        match *message.downcast().expect("long responses send it") {
-            Resumption::Begins(request, rows, bytes) => self.enqueue(request, rows, bytes),
-            Resumption::Continues(request, responses) => {
-                let Some(at) = self.position(&request) else {
-                    return;
+        let request = response.request;
+        match std::mem::replace(&mut response.next, Next::Wait) {
+            Next::Ask => {
+                let parts = response.rest.next_queries(core, &request);
+                let mut cx = HostContext {
+                    now,
+                    out,
+                    core,
+                    calls: &mut policies.calls,
+                    guards: &mut policies.guards,
+                    queries,
                 };
-                let response = &mut self.line[at];
+                let has_asked = response.rest.ask(coordinators, &mut cx, &request);
+                if !has_asked && parts.is_empty() {
+                    self.advance(core, at, &[], out);
+                } else if !has_asked {
+                    let finish: Finish<_> = Box::new(|core, out, held, replies| {
+                        let results = Results::Partitions(replies.into_vec());
+                        Mail::Continues(held.request, results).send(core, out);
+                    });
+                    let held = HeldRequest::bare(request);
+                    queries.gather_for(core, policies, held, finish, parts, out);
+                }
+            }
+            Next::Encode(Results::Partitions(replies)) => self.advance(core, at, &replies, out),
+            Next::Encode(Results::Coordinators(responses)) => {
                 let bytes = response.rest.receive(core, &request, responses);
-
                 let unpaid = bytes.saturating_sub(response.prepaid_bytes);
                 response.prepaid_bytes += unpaid;
                 hold(core, &request, unpaid);
                 self.advance(core, at, &[], out);
             }
+            Next::Wait => unreachable!("a response that waits is not chosen"),
         }
-        self.schedule(core, out);
-    }
-
-    fn position(&self, request: &Request) -> Option<usize> {
-        let slot = |it: &Request| (it.connection, it.sequence);
-        self.line
-            .iter()
-            .position(|it| slot(&it.request) == slot(request))
+        self.schedule(core);
     }
 
     /// Nobody pays for the response of a connection that has closed.
@@ -367,7 +371,7 @@ impl LongResponses {
         out: &mut Outbox<Message>,
     ) {
         let mut response = self.line.remove(at).expect("the caller has found it");
-        response.awaits_replies = false;
+        response.next = Next::Ask;
 
         let request = response.request;
         let result = response.encode_slice(core, replies).and_then(|()| {
@@ -384,8 +388,14 @@ impl LongResponses {
 
     /// Alternates between the oldest response and the shortest: each one ends, and a short one ends soon.
     fn choose(&mut self) -> Option<usize> {
+        // Results come first, because no connection is charged for them until they are encoded.
+        let has_results = |it: &LongResponse| matches!(it.next, Next::Encode(_));
+        if let Some(at) = self.line.iter().position(has_results) {
+            return Some(at);
+        }
+
         self.serves_oldest = !self.serves_oldest;
-        let mut ready = (0..self.line.len()).filter(|at| !self.line[*at].awaits_replies);
+        let mut ready = (0..self.line.len()).filter(|at| matches!(self.line[*at].next, Next::Ask));
         if self.serves_oldest {
             return ready.next();
         }

@@ -29,6 +29,7 @@ use highwater_port::Outbox;
 use highwater_store::LogId;
 
 use crate::base::client_state::Limits;
+use crate::base::jobs::Job;
 use crate::base::message::Message;
 use crate::core::Core;
 use crate::parts::query::Queries;
@@ -47,8 +48,6 @@ pub struct Queues {
     post: Post,
     memory: Allowance,
     parts: Parts,
-    /// A [`QueueMail::Continue`] is on its way.
-    is_woken: bool,
     /// When there is work. It is all that a core without share groups looks at.
     pub deadline_ns: Option<u64>,
 }
@@ -69,17 +68,17 @@ impl Queues {
                 table: QueueTable::default(),
                 measurements: Measurements::default(),
             },
-            is_woken: false,
             deadline_ns: None,
         }
     }
 
     pub fn receive(&mut self, mail: QueueMail) {
-        if matches!(mail, QueueMail::Continue) {
-            self.is_woken = false;
-        } else {
-            self.post.inbox.push_back(mail);
-        }
+        self.post.inbox.push_back(mail);
+        self.deadline_ns = Some(0);
+    }
+
+    /// [`Job::ShareQueues`] has got its slice, so the end of this turn continues the work.
+    pub fn resume(&mut self) {
         self.deadline_ns = Some(0);
     }
 
@@ -164,8 +163,8 @@ impl Queues {
         }
 
         // On an idle core the timer would bring the next turn only after a millisecond.
-        if steps >= STEPS_MAX && !std::mem::replace(&mut self.is_woken, true) {
-            out.continue_later(core.id, Message::Queue(Box::new(QueueMail::Continue)));
+        if steps >= STEPS_MAX {
+            core.jobs.request(Job::ShareQueues);
         }
         let has_more = steps >= STEPS_MAX || parts.table.readers.scan.is_some();
         let deadlines = [
@@ -230,7 +229,6 @@ impl Parts {
             // The next round repeats it.
             QueueMail::Remind(_) => {}
             QueueMail::Reminded(reminder) => table.reminded(cx, reminder),
-            QueueMail::Continue => unreachable!("it never enters the inbox"),
             QueueMail::Found(id, result) => table.with(cx, id, |it, cx, _| it.found(cx, &result)),
             QueueMail::Measure(partitions, finish) => {
                 self.measurements.begin(cx, partitions, finish)

@@ -16,6 +16,7 @@ use highwater_store::LogId;
 use highwater_transactions::call::Call;
 
 use crate::base::envelope::{Address, Body, Envelope, LeaderCall};
+use crate::base::jobs::{Job, Jobs};
 use crate::base::message::Message;
 use crate::core::Core;
 use crate::core::calls::NodeCall;
@@ -79,9 +80,7 @@ pub struct Calls {
     next_ticket: u64,
     /// [`SLICE_CALLS`], or fewer in simulations.
     pub slice_calls: usize,
-    /// A [`Message::CallSlice`] is under way, and no call leaves before it arrives.
-    is_paused: bool,
-    /// That message has arrived in this turn.
+    /// [`Job::Calls`] has got its slice in this turn.
     is_resumed: bool,
     /// The calls that have begun since the last slice.
     begun: usize,
@@ -97,7 +96,6 @@ impl Calls {
             due: BTreeSet::new(),
             next_ticket: seed / 2,
             slice_calls: SLICE_CALLS,
-            is_paused: false,
             is_resumed: false,
             begun: 0,
             intercepted: None,
@@ -129,9 +127,10 @@ impl Calls {
         self.next_ticket
     }
 
+    /// `None` also while the calls wait for a slice, because none leaves before it.
     #[inline]
-    pub fn deadline_ns(&self) -> Option<u64> {
-        if self.due.is_empty() || self.is_paused {
+    pub fn deadline_ns(&self, jobs: &Jobs) -> Option<u64> {
+        if self.due.is_empty() || jobs.is_queued(Job::Calls) {
             None
         } else {
             self.due.first().map(|it| it.0)
@@ -139,16 +138,15 @@ impl Calls {
     }
 
     /// A slice is full. The core serves its inputs before it sends the calls that are still due.
-    pub fn pause(&mut self, core: CoreId, now: Now, out: &mut Outbox<Message>) {
+    pub fn pause(&self, jobs: &mut Jobs, now: Now) {
         if self.next_due(now).is_some() {
-            self.is_paused = true;
-            out.continue_later(core, Message::CallSlice);
+            jobs.request(Job::Calls);
         }
     }
 
-    /// [`Message::CallSlice`] has arrived.
+    /// [`Job::Calls`] has got its slice.
     pub fn resume(&mut self) {
-        (self.is_paused, self.is_resumed) = (false, true);
+        self.is_resumed = true;
     }
 
     /// How many calls may leave in this turn. One that has begun more than a slice of them is long enough.

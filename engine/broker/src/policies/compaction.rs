@@ -16,6 +16,7 @@ use highwater_replication::{Effect, Replicator};
 use highwater_store::generation::DraftSpace;
 use highwater_store::{LogId, Store};
 
+use crate::base::jobs::Job;
 use crate::base::log_facts::{Leadership, LogFacts};
 use crate::base::log_map::LogMap;
 use crate::base::message::Message;
@@ -33,8 +34,6 @@ const BORROWED_BYTES_MAX: u64 = 16 << 20;
 #[derive(Debug)]
 pub struct Compaction {
     pub cleaner: Cleaner,
-    /// A [`Message::Compact`] is on its way.
-    is_woken: bool,
     /// The last tick, which is recent enough for figures.
     now: Now,
     /// The logs whose generations are announced as interim.
@@ -53,7 +52,6 @@ impl Compaction {
                 check_interval_ms,
                 seed,
             }),
-            is_woken: false,
             now: Now::default(),
             interim: Vec::new(),
         }
@@ -149,20 +147,13 @@ impl Compaction {
         self.cleaner.request(log, Request { upto, ..request })
     }
 
-    /// The cleaner may be able to go on.
-    pub fn wake(&mut self, core: &mut Core, out: &mut Outbox<Message>) {
-        if !std::mem::replace(&mut self.is_woken, true) {
-            out.continue_later(core.id, Message::Compact);
-        }
-    }
-
     /// When [`Compaction::tick`] has something to do.
     pub fn deadline_ns(&self, core: &Core) -> Option<u64> {
-        let is_idle = core.stop == Stop::Serving && !self.is_woken;
-        self.cleaner.deadline_ns().filter(|_| is_idle)
+        let is_idle = || core.stop == Stop::Serving && !core.jobs.is_queued(Job::Compaction);
+        self.cleaner.deadline_ns().filter(|_| is_idle())
     }
 
-    pub fn tick(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+    pub fn tick(&mut self, core: &mut Core, now: Now) {
         self.now = now;
         if let Some(space) = core.node.volume.read() {
             let headroom = (space.total_bytes / 100 * HEADROOM_PERCENT).min(HEADROOM_BYTES_MAX);
@@ -177,13 +168,12 @@ impl Compaction {
             .deadline_ns(core)
             .is_some_and(|at_ns| now.reached(at_ns))
         {
-            self.wake(core, out);
+            core.jobs.request(Job::Compaction);
         }
     }
 
-    /// [`Message::Compact`] has arrived.
+    /// Runs a slice of [`Job::Compaction`].
     pub fn step(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
-        self.is_woken = false;
         if core.stop != Stop::Serving {
             return;
         }
@@ -212,7 +202,7 @@ impl Compaction {
             Self::report_pass(core, log, &report);
         }
         if progress.goes_on {
-            self.wake(core, out);
+            core.jobs.request(Job::Compaction);
         }
     }
 

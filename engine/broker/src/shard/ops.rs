@@ -102,17 +102,11 @@ fn closed_connections(counted: &CoreCounts) -> Vec<ClosedConnections> {
 
 impl Shard {
     /// Answers a question of the operations thread.
-    pub(crate) fn answer_ops(
-        &mut self,
-        now: Now,
-        gauges: &CoreGauges,
-        open: OpenQuestion,
-        out: &mut Outbox<Message>,
-    ) {
+    pub(crate) fn answer_ops(&mut self, now: Now, gauges: &CoreGauges, open: OpenQuestion) {
         if open.question == Question::Core {
             open.answer(Answer::Core(Box::new(self.core_figures(now, gauges))));
         } else {
-            self.queue_question(gauges, open, out);
+            self.queue_question(gauges, open);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Every input of a shard, and the one loop that drains its effects. `effects` routes each of them.
 
 mod effects;
+mod jobs;
 mod messages;
 mod stopping;
 mod work;
@@ -344,7 +345,7 @@ impl Service for Shard {
     }
 
     fn on_message(&mut self, now: Now, from: CoreId, message: Message, out: &mut Outbox<Message>) {
-        self.begin(now, work::of_message(&message));
+        self.begin(now, work::of_message(&message, &self.core.jobs));
         self.dispatch_message(now, from, message, out);
         self.drain(now, out);
     }
@@ -356,7 +357,7 @@ impl Service for Shard {
         message: Message,
         out: &mut Outbox<Message>,
     ) {
-        self.begin(now, work::of_message(&message));
+        self.begin(now, work::of_message(&message, &self.core.jobs));
         let Message::Ops(question) = message else {
             assert!(
                 matches!(message, Message::Bucket(_)),
@@ -364,7 +365,7 @@ impl Service for Shard {
             );
             return self.on_message(now, self.core.id, message, out);
         };
-        self.answer_ops(now, gauges, *question, out);
+        self.answer_ops(now, gauges, *question);
     }
 
     fn on_bad_range(&mut self, now: Now, file: FileId, position: u64, out: &mut Outbox<Message>) {
@@ -386,7 +387,7 @@ impl Service for Shard {
             now,
         );
         self.core.unpacking.wake(now);
-        self.policies.compaction.tick(&mut self.core, now, out);
+        self.policies.compaction.tick(&mut self.core, now);
         self.core.connections.close_idle(now, out);
         self.login(out).tick(now);
         self.policies.quotas.tick(&mut self.core, now, out);
@@ -419,7 +420,7 @@ impl Service for Shard {
             core.store.next_deadline_ns(),
             self.coordinators.deadline_ns(),
             self.queues.deadline_ns,
-            self.policies.calls.deadline_ns(),
+            self.policies.calls.deadline_ns(&core.jobs),
             self.policies.guards.inquiries.deadline_ns(),
             core.unpacking.deadline_ns(),
             self.policies.compaction.deadline_ns(core),
@@ -473,7 +474,7 @@ impl Service for Shard {
         }
         self.queries.end_turn(out);
         self.split(now, out).1.notify(Event::Send);
-        self.core.unpacking.end_turn(self.core.id, out);
+        self.core.unpacking.end_turn(&mut self.core.jobs);
         self.core.store.end_turn(now, out.disk());
         if self.core.store.take_shortage() {
             self.core.connections.accounts.note_short_cache(now);
@@ -488,6 +489,7 @@ impl Service for Shard {
         }
         self.core.connections.end_turn();
         self.core.meters.writes.issue(out.disk());
+        self.core.jobs.end_turn(self.core.id, out);
     }
 
     fn note_long_end(&mut self, began_ns: u64, ended_ns: u64) {
@@ -537,7 +539,7 @@ impl Shard {
     #[inline]
     pub(crate) fn drain(&mut self, now: Now, out: &mut Outbox<Message>) {
         let is_idle = self.events.is_empty() && self.core.effects.is_empty();
-        if !is_idle || self.owners.metadata.has_unapplied() {
+        if !is_idle || self.owners.metadata.has_unapplied(&self.core.jobs) {
             self.drain_pending(now, out);
         }
     }
@@ -551,7 +553,7 @@ impl Shard {
         loop {
             if let Some(effect) = cx.core.effects.pop_front() {
                 effects::handle(owners, &mut cx, effect);
-            } else if !owners.metadata.has_unapplied() {
+            } else if !owners.metadata.has_unapplied(&cx.core.jobs) {
                 return;
             } else if let Some(applied) = owners.metadata.apply_next(&mut cx, &mut owners.logins) {
                 effects::handle_metadata(owners, &mut cx, applied);

@@ -14,7 +14,7 @@ use highwater_port::{
     CloseReason, ConnectError, ConnectionId, ConnectionInfo, CoreGauges, Frame, FrameVerdict,
     Outbox, Service, UserSignal,
 };
-use highwater_replication::{Effect, Mail, Replicator, Step};
+use highwater_replication::{Effect, Mail, Replicator, ReplicatorJob, Step};
 use highwater_store::{LogId, Lookup, Store, StoreEvent};
 
 use crate::batch;
@@ -33,6 +33,8 @@ pub type Tamper = Box<dyn FnMut(&mut [u8])>;
 /// Between the cores of a node.
 pub enum Message {
     Replicator(Mail),
+    /// From this same core: the first job may run a slice.
+    Slice,
     /// The next record of the metadata, and its offset.
     Record(u64, Record),
 }
@@ -72,6 +74,7 @@ pub struct News {
 
 /// See the module.
 pub struct Core {
+    id: CoreId,
     pub store: Store,
     pub replicator: Replicator,
     pub cluster: Cluster,
@@ -95,16 +98,20 @@ pub struct Core {
     waiting: Vec<(Partition, BatchHeader)>,
     pub news: News,
     effects: VecDeque<Effect>,
+    /// The jobs that wait. While there are any, a [`Message::Slice`] is under way.
+    jobs: VecDeque<ReplicatorJob>,
 }
 
 impl Core {
     pub fn new(
+        id: CoreId,
         store: Store,
         replicator: Replicator,
         cluster: Cluster,
         metadata: Option<Metadata>,
     ) -> Core {
         Core {
+            id,
             store,
             replicator,
             cluster,
@@ -119,6 +126,7 @@ impl Core {
             waiting: Vec::new(),
             news: News::default(),
             effects: VecDeque::new(),
+            jobs: VecDeque::new(),
         }
     }
 
@@ -156,12 +164,22 @@ impl Core {
         ask(&mut self.replicator, &mut step)
     }
 
+    fn request_slice(&mut self, job: ReplicatorJob, out: &mut Outbox<Message>) {
+        if self.jobs.is_empty() {
+            out.continue_later(self.id, Message::Slice);
+        }
+        if !self.jobs.contains(&job) {
+            self.jobs.push_back(job);
+        }
+    }
+
     fn heed(&mut self, now: Now, effect: Effect, out: &mut Outbox<Message>) {
         match effect {
             Effect::Call(_, highwater_replication::Channel::Data, _) => {
                 unreachable!("this host makes no calls")
             }
             Effect::Store(event) => self.stored(now, &event, out),
+            Effect::NeedsSlice(job) => self.request_slice(job, out),
             Effect::Replica(log, Notice::Leads(epoch)) => {
                 let partition = self.partition(log);
                 self.waiting.retain(|waiting| waiting.0 != partition);
@@ -473,6 +491,13 @@ impl Service for Core {
         match message {
             Message::Replicator(mail) => {
                 self.replicate(now, out, |replicator, step| replicator.mail(step, mail));
+            }
+            Message::Slice => {
+                let job = self.jobs.pop_front().expect("a job has requested it");
+                if !self.jobs.is_empty() {
+                    out.continue_later(self.id, Message::Slice);
+                }
+                self.replicate(now, out, |replicator, step| replicator.run_slice(step, job));
             }
             Message::Record(offset, record) => self.apply_record(now, offset, &record, out),
         }

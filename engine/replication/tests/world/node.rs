@@ -166,7 +166,7 @@ impl Node {
             replicator.know_voters(now, &self.state.borrow().voters);
         }
         let metadata = metadata.map(|(log, _)| self.metadata(&store, log, cores));
-        let mut core = Core::new(store, replicator, self.cluster.clone(), metadata);
+        let mut core = Core::new(core, store, replicator, self.cluster.clone(), metadata);
         for (partition, (log, is_complete)) in opened {
             core.logs.insert(partition, log);
             core.replicate(now, &mut Outbox::default(), |replicator, step| {

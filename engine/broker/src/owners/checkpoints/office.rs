@@ -12,7 +12,7 @@ use highwater_tiering::host::{Done, job};
 
 use super::send;
 use super::survey::Surveyor;
-use crate::base::message::Message;
+use crate::base::jobs::Job;
 use crate::base::shutdown::Stop;
 use crate::core::Core;
 use crate::owners::metadata::backlog::slice_partitions;
@@ -55,7 +55,7 @@ impl Mandate {
 pub(super) struct Office {
     pub mandate: Mandate,
     pub checkpointer: Checkpointer,
-    /// Of its jobs and slices, of which one runs at a time.
+    /// Of its jobs in the bucket, of which one runs at a time.
     pub ticket: u64,
     wants_survey: bool,
     surveyor: Option<Surveyor>,
@@ -92,7 +92,7 @@ impl Office {
         if self.wants_survey && metadata.log.is_applied(cx) {
             self.wants_survey = false;
             self.surveyor = Some(Surveyor::new(&cx.core.image));
-            self.request_slice(cx);
+            cx.core.jobs.request(Job::Checkpoint);
         }
 
         // A restore would lack the part of a transaction in a topic that the catalog does not list.
@@ -105,11 +105,6 @@ impl Office {
         }
     }
 
-    fn request_slice(&self, cx: &mut Context<'_>) {
-        cx.out
-            .continue_later(cx.core.id, Message::CheckpointSlice(self.ticket));
-    }
-
     /// Continues the survey, or else the checkpointer, which waits during a survey.
     pub fn run_slice(&mut self, cx: &mut Context<'_>) {
         let count = PARTITIONS_PER_LOG * slice_partitions(cx.core).div_ceil(cx.core.cores);
@@ -117,7 +112,7 @@ impl Office {
             return self.step(cx, Input::Slice(count));
         };
         let Some(survey) = surveyor.run_slice(cx.core, count) else {
-            return self.request_slice(cx);
+            return cx.core.jobs.request(Job::Checkpoint);
         };
         self.surveyor = None;
         self.step(cx, Input::Surveyed(survey));
@@ -129,7 +124,7 @@ impl Office {
         for output in outputs {
             match output {
                 Output::Survey => self.wants_survey = true,
-                Output::Slice => self.request_slice(cx),
+                Output::Slice => cx.core.jobs.request(Job::Checkpoint),
                 Output::Send(place, ticket, request) => {
                     let core = place.core.0;
                     send(

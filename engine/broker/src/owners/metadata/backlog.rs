@@ -69,6 +69,8 @@ pub(crate) struct Backlog {
     affected: Option<usize>,
     /// The records that [`Backlog::count_record`] has counted since it last ended a slice.
     records: usize,
+    /// The records of the batches that have followed each other without a pause.
+    records_in_a_row: usize,
 }
 
 impl Backlog {
@@ -128,6 +130,17 @@ impl Backlog {
     pub fn end_batch(&mut self) {
         assert!(self.jobs.is_empty(), "a batch ends after its jobs");
         self.affected = None;
+    }
+
+    /// Counts the records of a complete batch. Returns whether a slice ends before the next batch, which
+    /// is already waiting if `is_behind`.
+    pub fn count_batch(&mut self, core: &Core, records: usize, is_behind: bool) -> bool {
+        self.records_in_a_row += records;
+        let ends_slice = is_behind && self.records_in_a_row >= slice_records(core) && may_lag(core);
+        if ends_slice || !is_behind {
+            self.records_in_a_row = 0;
+        }
+        ends_slice
     }
 
     /// If so many partitions exceed a slice, even the first of them is deferred.

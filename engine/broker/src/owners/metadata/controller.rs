@@ -21,8 +21,8 @@ use super::forwarding::{Forwarding, OUTCOME_UNKNOWN, respond};
 use super::log::{MetadataLog, RETRY_MS};
 use super::proposal::{Proposal, has_many_entries, is_wide};
 use super::snapshots::Snapshots;
+use crate::base::jobs::Job;
 use crate::base::log_facts::Tenant;
-use crate::base::message::Message;
 use crate::base::quarantine::Entry;
 use crate::base::shutdown::Stop;
 use crate::core::Core;
@@ -53,8 +53,6 @@ pub struct NodeMetadata {
     in_flight: Option<(Offset, Option<u64>)>,
     /// The change in flight, while it is on its way to the log.
     proposal: Option<Proposal>,
-    /// A wide change has arrived, and decisions wait for a [`Message::ProposalSlice`].
-    defers_decisions: bool,
     /// Records that no client waits for: registrations, elections and restored topics.
     queued: VecDeque<MetadataRecord>,
     retry_at_ns: Option<u64>,
@@ -89,7 +87,6 @@ impl NodeMetadata {
             publisher: Publisher::default(),
             in_flight: None,
             proposal: None,
-            defers_decisions: false,
             queued: VecDeque::new(),
             retry_at_ns: None,
             takeover: Vec::new(),
@@ -174,8 +171,7 @@ impl NodeMetadata {
 
         // Behind other changes it waits anyway, and a stream of wide ones must not hold those up.
         if self.controller.is_idle() && has_many_entries(cx.core, &change) {
-            self.defers_decisions = true;
-            cx.out.continue_later(cx.core.id, Message::ProposalSlice);
+            cx.core.jobs.request(Job::Proposal);
         }
         if let Some((origin, outcome)) = self.controller.submit(origin, change) {
             self.respond(cx, origin, outcome);
@@ -279,7 +275,9 @@ impl NodeMetadata {
             for entry in self.restored.extract_if(.., |_| queued.is_ok()) {
                 cx.core.store.discard(entry.path(), cx.out.disk());
             }
-            if (self.defers_decisions || self.snapshots.is_urgent()) && may_lag(cx.core) {
+            // A wide change that has just arrived is decided in a slice of its own.
+            let awaits_slice = cx.core.jobs.is_queued(Job::Proposal);
+            if (awaits_slice || self.snapshots.is_urgent()) && may_lag(cx.core) {
                 break;
             }
             match self.controller.step(&cx.core.image) {
@@ -302,14 +300,6 @@ impl NodeMetadata {
         match balancing::is_active(cx.core) {
             true => self.balance(cx),
             false => self.balancing = None,
-        }
-    }
-
-    /// A wide change may take its next step at the end of this turn.
-    pub(crate) fn resume_proposal(&mut self) {
-        self.defers_decisions = false;
-        if let Some(proposal) = &mut self.proposal {
-            proposal.is_due = true;
         }
     }
 

@@ -7,7 +7,7 @@ use highwater_meta::record::BatchEncoder;
 use highwater_meta::{Change, MetadataRecord};
 
 use super::backlog::{may_lag, slice_partitions, slice_records};
-use crate::base::message::Message;
+use crate::base::jobs::Job;
 use crate::core::Core;
 use crate::parts::context::Context;
 
@@ -18,8 +18,6 @@ pub(super) struct Proposal {
     pub at: Offset,
     unencoded: std::vec::IntoIter<MetadataRecord>,
     encoder: BatchEncoder,
-    /// Its [`Message::ProposalSlice`] has arrived.
-    pub is_due: bool,
 }
 
 /// Whether this change should be decided in a later turn than the one that has decoded it.
@@ -40,24 +38,23 @@ pub(super) fn is_wide(core: &Core, records: &[MetadataRecord]) -> bool {
 
 impl Proposal {
     pub fn new(cx: &mut Context<'_>, at: Offset, records: Vec<MetadataRecord>) -> Proposal {
-        cx.out.continue_later(cx.core.id, Message::ProposalSlice);
+        cx.core.jobs.request(Job::Proposal);
         Proposal {
             at,
             unencoded: records.into_iter(),
             encoder: BatchEncoder::default(),
-            is_due: false,
         }
     }
 
-    /// Takes the step that is due, and returns the batch after the last one.
+    /// Takes one step for each slice of [`Job::Proposal`], and returns the batch after the last one.
     pub fn advance(&mut self, cx: &mut Context<'_>) -> Option<Vec<u8>> {
         // A node that is stopping does not wait for slices.
-        while std::mem::take(&mut self.is_due) || !may_lag(cx.core) {
+        while !cx.core.jobs.is_queued(Job::Proposal) || !may_lag(cx.core) {
             if self.unencoded.as_slice().is_empty() {
                 return Some(std::mem::take(&mut self.encoder).finish());
             }
             self.encoder.step(&mut self.unencoded, cx.now.wall_ms);
-            cx.out.continue_later(cx.core.id, Message::ProposalSlice);
+            cx.core.jobs.request(Job::Proposal);
         }
         None
     }

@@ -13,8 +13,8 @@ use highwater_base::{BatchHeader, Now, Offset};
 use highwater_store::{LogId, Lookup};
 
 use super::pending_writes::PendingWrites;
-use super::requests::Mail;
 use super::{Coordinator, Host, Input};
+use crate::base::jobs::HostJob;
 use crate::base::log_facts::Tenant;
 use crate::base::reads::PendingRead;
 use crate::parts::host::HostContext;
@@ -58,10 +58,8 @@ pub(super) struct Loads {
     pub retry_at_ns: Option<u64>,
     /// Each read that did not fit a slice. Its load waits as if the read were still in flight.
     postponed: BTreeMap<u32, Read<'static>>,
-    /// What has been loaded since the last [`Mail::LoadSlice`].
+    /// What has been loaded since the last slice of [`HostJob::Load`].
     slice_bytes: usize,
-    /// A [`Mail::LoadSlice`] is under way.
-    is_scheduled: bool,
 }
 
 impl Loads {
@@ -203,9 +201,8 @@ impl<C: Coordinator> Host<C> {
         self.start_loads(cx);
     }
 
-    /// [`Mail::LoadSlice`] has arrived.
+    /// Runs a slice of [`HostJob::Load`].
     pub(super) fn load_slice(&mut self, cx: &mut HostContext<'_>) {
-        self.loads.is_scheduled = false;
         self.loads.slice_bytes = 0;
         if let Some((partition, read)) = self.loads.postponed.pop_first()
             && self.loads.awaits(partition, read.from)
@@ -214,13 +211,8 @@ impl<C: Coordinator> Host<C> {
             self.load(cx, partition);
             self.start_loads(cx);
         }
-        self.schedule_slice(cx);
-    }
-
-    fn schedule_slice(&mut self, cx: &mut HostContext<'_>) {
-        if !self.loads.is_scheduled && !self.loads.postponed.is_empty() {
-            self.loads.is_scheduled = true;
-            Mail::<C>::LoadSlice.continue_later(cx);
+        if !self.loads.postponed.is_empty() {
+            Self::request_slice(cx, HostJob::Load);
         }
     }
 
@@ -246,7 +238,7 @@ impl<C: Coordinator> Host<C> {
                     from: next,
                 };
                 self.loads.postponed.insert(partition, rest);
-                return self.schedule_slice(cx);
+                return Self::request_slice(cx, HostJob::Load);
             }
             self.loads.slice_bytes += batch.len();
 

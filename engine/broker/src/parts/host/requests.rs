@@ -11,6 +11,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, ErrorCode, Now};
 
 use super::{Coordinator, Host, Input};
+use crate::base::jobs::HostJob;
 use crate::base::message::{Message, ReplyTo};
 use crate::base::request::{Arrived, HeldRequest};
 use crate::base::slab::Key;
@@ -32,23 +33,11 @@ pub enum Mail<C: Coordinator> {
     Responses(u64, Vec<(u32, C::Response)>),
     /// The client has disconnected.
     Forget(u64),
-    /// From this same core: the next of the unsent responses may leave.
-    SendSlice,
-    /// From this same core: the next batches that have been read may be loaded.
-    LoadSlice,
-    /// From this same core: its next wide request may be handled.
-    OwnSlice,
 }
 
 impl<C: Coordinator> Mail<C> {
     fn is_wide(&self) -> bool {
         matches!(self, Mail::Requests(_, parts, _) if parts.iter().any(|it| C::is_wide_request(&it.1)))
-    }
-
-    /// This core gets the mail after it has served new inputs.
-    pub(super) fn continue_later(self, cx: &mut HostContext<'_>) {
-        cx.out
-            .continue_later(cx.core.id, Message::Coordinator(Box::new(self)));
     }
 }
 
@@ -195,9 +184,7 @@ impl<C: Coordinator> Host<C> {
         }
 
         // Later mail waits too, as it would between two cores: a small commit must not overtake a wide one.
-        if self.own_mail.is_empty() {
-            Mail::<C>::OwnSlice.continue_later(cx);
-        }
+        Self::request_slice(cx, HostJob::OwnMail);
         // A `Forget` runs nothing: that could finish a request of the connection that is being dropped.
         let is_request = matches!(mail, Mail::Requests(..));
         self.own_mail.push_back(mail);
@@ -207,11 +194,11 @@ impl<C: Coordinator> Host<C> {
     }
 
     /// Handles one wide request, and the mail behind it up to the next one.
-    fn own_slice(&mut self, cx: &mut HostContext<'_>) {
+    pub(super) fn own_slice(&mut self, cx: &mut HostContext<'_>) {
         let narrow = self.own_mail.iter().skip(1).take_while(|it| !it.is_wide());
         self.receive_own_mail(cx, 1 + narrow.count());
         if !self.own_mail.is_empty() {
-            Mail::<C>::OwnSlice.continue_later(cx);
+            Self::request_slice(cx, HostJob::OwnMail);
         }
     }
 
@@ -243,9 +230,6 @@ impl<C: Coordinator> Host<C> {
                 self.drive(cx);
             }
             Mail::Responses(ticket, responses) => self.fill(cx, ticket, responses),
-            Mail::SendSlice => self.send_slice(cx),
-            Mail::LoadSlice => self.load_slice(cx),
-            Mail::OwnSlice => self.own_slice(cx),
             Mail::Forget(ticket) => {
                 let range =
                     (from, ticket, Key::FIRST)..(from, ticket.saturating_add(1), Key::FIRST);
@@ -313,13 +297,11 @@ impl<C: Coordinator> Host<C> {
         ticket: Ticket,
         response: C::Response,
     ) {
-        if self.unsent.is_empty() {
-            Mail::<C>::SendSlice.continue_later(cx);
-        }
+        Self::request_slice(cx, HostJob::Send);
         self.unsent.push_back((ticket, response));
     }
 
-    fn send_slice(&mut self, cx: &mut HostContext<'_>) {
+    pub(super) fn send_slice(&mut self, cx: &mut HostContext<'_>) {
         // A wide response is a slice of its own.
         let next = self.unsent.iter().take(SLICE_RESPONSES);
         let narrow = next.take_while(|(_, it)| !C::is_wide_response(it));
@@ -328,7 +310,7 @@ impl<C: Coordinator> Host<C> {
             self.respond(cx, ticket, response);
         }
         if !self.unsent.is_empty() {
-            Mail::<C>::SendSlice.continue_later(cx);
+            Self::request_slice(cx, HostJob::Send);
         }
     }
 

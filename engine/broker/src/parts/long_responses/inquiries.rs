@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use highwater_wire::EncodeError;
 
-use super::{Resumption, Rows, Slice, hold};
+use super::{Mail, Results, Rows, Slice, hold, respond_at_once};
 use crate::base::message::QueryResult;
 use crate::base::request::{HeldRequest, Request};
 use crate::core::gather::Finish;
@@ -120,15 +120,10 @@ pub fn begin<I: Inquiry>(
         let bytes = rows.take_responses(core, &request, responses.into_vec());
         if bytes >= SLICE_BYTES || rows.inquiry.parts_left() > 0 {
             hold(core, &request, bytes);
-            return Resumption::Begins(request, rows, unsent_bytes + bytes).send(core, out);
+            return Mail::Begins(request, rows, unsent_bytes + bytes).send(core, out);
         }
 
-        core.respond(&request, out, |core, bytes| {
-            let slice = rows.encode_slice(core, &request, &[])?;
-            assert!(rows.is_empty(), "a short response is one slice");
-            let blank = |count, bytes: &mut _| rows.encode_blank(core, &request, count, bytes);
-            slice.encode_within(&request, blank, bytes)
-        });
+        respond_at_once(core, &request, &mut *rows, out);
     });
     send(all, cx, request, parts, finish);
 }
@@ -188,7 +183,8 @@ impl<I: Inquiry> Rows for InquiryRows<I> {
 
         let parts = self.next_parts(cx.core, request);
         let finish: Finish<Response<I>> = Box::new(|core, out, held, responses| {
-            Resumption::Continues(held.request, Box::new(responses.into_vec())).send(core, out);
+            let results = Results::Coordinators(Box::new(responses.into_vec()));
+            Mail::Continues(held.request, results).send(core, out);
         });
         send(all, cx, *request, parts, finish);
         true

@@ -205,8 +205,7 @@ impl<P: QueriedPartition> PartitionRows<P> {
             core.respond(request, out, |core, bytes| {
                 let slice = self.encode_slice(core, request, &replies.into_vec())?;
                 assert!(self.is_empty(), "a short response is one slice");
-                let blank = |count, bytes: &mut _| P::encode_response(core, request, count, bytes);
-                slice.encode_within(request, blank, bytes)
+                slice.encode_within(core, request, &self, bytes)
             });
         })
     }

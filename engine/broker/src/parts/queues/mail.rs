@@ -97,8 +97,6 @@ pub enum QueueMail {
     Queue(Holder, Arc<str>, Address, ToQueue),
     /// A session of this group has ended. It has yet to leave the queues from this partition on.
     Leave(Holder, Arc<str>, Address),
-    /// From this same core: the last turn has left work.
-    Continue,
     Session(u64, Address, ToSession),
     /// Asks the leaders of partitions where they end.
     Measure(Vec<Address>, Measured),

@@ -1,8 +1,6 @@
 //! DescribeAcls, CreateAcls and DeleteAcls. Tagged fields of the first two list and change roles.
 
-mod sliced;
-
-use std::collections::BTreeMap;
+mod rows;
 
 use highwater_base::ErrorCode;
 use highwater_meta::change::{Changed, SecurityChange};
@@ -15,9 +13,7 @@ use highwater_wire::create_acls::{AclCreationResult, CreateAclsRequest, CreateAc
 use highwater_wire::delete_acls::{
     DeleteAclsRequest, DeleteAclsResponse, FilterResult, MatchingAcl,
 };
-use highwater_wire::describe_acls::{
-    AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse, RoleMember,
-};
+use highwater_wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 
 use super::{Context, Encoded, Handled, Owners, Respond};
 use crate::base::request::Arrived;
@@ -55,21 +51,17 @@ pub(super) fn handle_describe(
 ) -> Handled {
     let decoded = arrived.decode(DescribeAclsRequest::parse)?;
     let filter = filter_of(&decoded);
-    let is_long = !decoded.lists_roles && sliced::is_long(cx.core, &filter);
-    if is_long && checked(cx.core, filter.check()).is_ok() {
-        sliced::begin(cx, arrived, filter);
-        return Ok(());
+    match checked(cx.core, filter.check()) {
+        Ok(_) => rows::respond(cx, arrived, filter, decoded.lists_roles),
+        Err(error) => cx.core.respond(&arrived.request, cx.out, |_, bytes| {
+            let response = DescribeAclsResponse {
+                error_code: error.code.code(),
+                error_message: Some(&error.message),
+                ..Default::default()
+            };
+            response.encode(arrived.request.version, bytes)
+        }),
     }
-
-    cx.core.respond(&arrived.request, cx.out, |core, bytes| {
-        encode_described(
-            core,
-            arrived.request.version,
-            &filter,
-            decoded.lists_roles,
-            bytes,
-        )
-    });
     Ok(())
 }
 
@@ -84,63 +76,6 @@ fn filter_of(it: &DescribeAclsRequest<'_>) -> AclFilter {
         texts: [it.resource_name_filter, it.principal_filter, it.host_filter]
             .map(|it| it.map(String::from)),
     }
-}
-
-fn description_of(acl: &Acl) -> AclDescription<'_> {
-    let [.., operation, permission_type] = acl.codes();
-    AclDescription {
-        principal: &acl.principal,
-        host: &acl.host,
-        operation,
-        permission_type,
-    }
-}
-
-fn encode_described(
-    core: &Core,
-    version: i16,
-    filter: &AclFilter,
-    lists_roles: bool,
-    bytes: &mut Vec<u8>,
-) -> Encoded {
-    if let Err(error) = checked(core, filter.check()) {
-        return DescribeAclsResponse {
-            error_code: error.code.code(),
-            error_message: Some(&error.message),
-            ..Default::default()
-        }
-        .encode(version, bytes);
-    }
-    let mut by_resource = BTreeMap::<_, Vec<_>>::new();
-    for acl in core.image.security.acls.matching(filter) {
-        let [resource_type, pattern_type, ..] = acl.codes();
-        by_resource
-            .entry((resource_type, &acl.name, pattern_type))
-            .or_default()
-            .push(description_of(acl));
-    }
-    let resources = Vec::from_iter(by_resource.iter().map(
-        |(&(resource_type, resource_name, pattern_type), acls)| DescribeAclsResource {
-            resource_type,
-            resource_name,
-            pattern_type,
-            acls: acls.into(),
-        },
-    ));
-    let pairs = core
-        .image
-        .security
-        .acls
-        .roles
-        .pairs()
-        .take_while(|_| lists_roles);
-    let memberships = Vec::from_iter(pairs.map(|(role, member)| RoleMember { role, member }));
-    DescribeAclsResponse {
-        memberships: Array::from(&memberships),
-        resources: Array::from(&resources),
-        ..Default::default()
-    }
-    .encode(version, bytes)
 }
 
 pub(super) fn handle_create(

@@ -43,13 +43,8 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     }));
 
     let bytes = MEMORY_FACTOR * (arrived.body().len() + moves.len() * size_of::<UnreadArray>());
-    cx.long_responses.begin(
-        cx.core,
-        arrived.request,
-        Box::new(Moves(moves)),
-        bytes,
-        cx.out,
-    );
+    cx.long_responses
+        .begin(cx.core, arrived.request, Box::new(Moves(moves)), bytes);
     Ok(())
 }
 

@@ -70,7 +70,7 @@ pub(super) fn handle_describe(
     };
     let bytes = arrived.body().len() + cx.core.image.security.quotas.0.len() * ROW_BYTES;
     cx.long_responses
-        .begin(cx.core, request, Box::new(rows), bytes, cx.out);
+        .begin(cx.core, request, Box::new(rows), bytes);
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! DescribeConfigs (key 32): every key with value, source, type, synonyms and documentation
 //! (KIP-133, KIP-226, KIP-569). Always complete: old clients write back what they read here.
 
-mod sliced;
+mod rows;
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use highwater_wire::Array;
 use highwater_wire::answer_text::shortened;
 use highwater_wire::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-    DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
+    DescribeConfigsResult, DescribeConfigsSynonym,
 };
 
 use super::alter_configs::{RESOURCE_BROKER, RESOURCE_TOPIC};
@@ -25,6 +25,7 @@ use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::access::Access;
+use crate::parts::long_responses::Slice;
 
 /// Resources described in one answer; some kilobytes each.
 const RESOURCES_PER_ANSWER_MAX: usize = 10_000;
@@ -109,86 +110,44 @@ struct Resource {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeConfigsRequest::parse)?;
-    let request = arrived.request;
-    if decoded.resources.len() > sliced::SLICE_RESOURCES {
-        sliced::begin(cx, &request, &decoded);
-        return Ok(());
-    }
-
-    let mut room = RESOURCES_PER_ANSWER_MAX;
-    cx.core.respond(&request, cx.out, |core, bytes| {
-        with_results(core, &request, &decoded, &mut room, |results| {
-            encode(request.version, results, bytes)
-        })
-    });
+    rows::respond(cx, &arrived.request, &decoded);
     Ok(())
 }
 
-/// Passes the requested resources to `encode`. `room` is how many more fit the response.
-fn with_results<T>(
+/// Adds the row of a resource to `slice`. `options` is the request, whose resources are not read.
+fn encode_resource(
     core: &Core,
     request: &Request,
-    decoded: &DescribeConfigsRequest<'_>,
-    room: &mut usize,
-    encode: impl FnOnce(&[DescribeConfigsResult<'_>]) -> T,
-) -> T {
-    let access = core.access(request);
-    let requested = distinct(decoded.resources.iter());
-    let resources: Vec<Resource> = requested
-        .iter()
-        .map(|requested| {
-            let found = describe(core, access, requested, *room);
-            *room -= usize::from(!found.entries.is_empty());
-            found
-        })
-        .collect();
-    let synonyms: Vec<Vec<Vec<DescribeConfigsSynonym<'_>>>> = resources
-        .iter()
-        .map(|r| r.entries.iter().map(Entry::synonyms).collect())
-        .collect();
+    options: &DescribeConfigsRequest<'_>,
+    (requested, resource): (&RequestedResource<'_>, &Resource),
+    slice: &mut Slice,
+) -> Encoded {
     let origins = &core.node.config.origins;
-    let configs: Vec<Vec<DescribeConfigsResourceResult<'_>>> = resources
-        .iter()
-        .zip(&synonyms)
-        .map(|(resource, synonyms)| {
-            let rows = resource.entries.iter().zip(synonyms);
-            rows.map(|(entry, synonyms)| {
-                let row = entry.row(
+    let synonyms: Vec<_> = resource.entries.iter().map(Entry::synonyms).collect();
+    let entries = resource.entries.iter().zip(&synonyms);
+    let configs: Vec<_> = entries
+        .map(|(entry, synonyms)| {
+            let is_static = entry.source == SOURCE_STATIC_BROKER && !is_of_others(core, entry);
+            DescribeConfigsResourceResult {
+                origin: is_static.then(|| origin_word(origins, &entry.name)),
+                ..entry.row(
                     synonyms,
-                    decoded.include_synonyms,
-                    decoded.include_documentation,
-                );
-                let is_static = entry.source == SOURCE_STATIC_BROKER && !is_of_others(core, entry);
-                DescribeConfigsResourceResult {
-                    origin: is_static.then(|| origin_word(origins, &entry.name)),
-                    ..row
-                }
-            })
-            .collect()
+                    options.include_synonyms,
+                    options.include_documentation,
+                )
+            }
         })
         .collect();
-    let results: Vec<DescribeConfigsResult<'_>> = requested
-        .iter()
-        .zip(&resources)
-        .zip(&configs)
-        .map(|((requested, resource), configs)| DescribeConfigsResult {
-            error_code: as_code(resource.error),
-            error_message: resource.message.as_deref(),
-            resource_type: requested.resource_type,
-            resource_name: requested.name,
-            configs: Array::from(configs),
-            ..Default::default()
-        })
-        .collect();
-    encode(&results)
-}
 
-fn encode(version: i16, results: &[DescribeConfigsResult<'_>], bytes: &mut Vec<u8>) -> Encoded {
-    let response = DescribeConfigsResponse {
-        results: Array::from(results),
+    let row = DescribeConfigsResult {
+        error_code: as_code(resource.error),
+        error_message: resource.message.as_deref(),
+        resource_type: requested.resource_type,
+        resource_name: requested.name,
+        configs: Array::from(&configs),
         ..Default::default()
     };
-    response.encode(version, bytes)
+    slice.push(request, &row)
 }
 
 /// What is known of one resource; `room` is how many more fit the answer.

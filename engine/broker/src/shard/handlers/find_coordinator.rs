@@ -78,8 +78,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         let keys = UnreadArray::of(decoded.coordinator_keys);
         let (key_type, bytes) = (decoded.key_type, keys.bytes() + keys.len() * ROW_BYTES);
         let rows = Box::new(ManyKeys { key_type, keys });
-        cx.long_responses
-            .begin(cx.core, request, rows, bytes, cx.out);
+        cx.long_responses.begin(cx.core, request, rows, bytes);
         return Ok(());
     }
     cx.core.respond(&request, cx.out, |core, bytes| {

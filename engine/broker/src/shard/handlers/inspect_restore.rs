@@ -41,8 +41,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         names: Names::sorted(names),
         deleted: Vec::new(),
     });
-    cx.long_responses
-        .begin(cx.core, request, rows, bytes, cx.out);
+    cx.long_responses.begin(cx.core, request, rows, bytes);
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Metadata (key 3): brokers, topics, partitions, leaders; creates missing topics where both the
 //! request and the broker allow it.
 
-mod sliced;
+mod rows;
 
 use std::collections::BTreeSet;
 
@@ -12,11 +12,11 @@ use highwater_meta::image::{is_internal, is_topic_name};
 use highwater_meta::{Image, Topic, internal_topics};
 use highwater_port::CloseReason;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
-use highwater_wire::Array;
 use highwater_wire::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
+use highwater_wire::{Array, EncodeError};
 
 use super::authorized_operations::if_requested;
 use super::{Context, Encoded, Handled, Owners, REQUEST_ENTRIES_MAX, as_code};
@@ -25,6 +25,7 @@ use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
 use crate::core::leaders::ReplicaLists;
 use crate::owners::metadata::changes::Response;
+use crate::parts::long_responses::Slice;
 
 /// First version that says whether topics may be created (KIP-4).
 const AUTO_CREATION_FROM: i16 = 4;
@@ -47,7 +48,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
     {
         return Ok(());
     }
-    respond(cx, &request, &decoded);
+    rows::respond(cx, &request, &decoded);
     if cx.core.is_isolated() {
         // librdkafka asks the same node again and again for a leader, for as long as it has a connection.
         let reason = "this node is cut off from its cluster: clients must use another node";
@@ -60,11 +61,19 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
 /// request, because this runs again after each election.
 fn lacks_leader(core: &Core, held: &HeldRequest) -> Option<bool> {
     let decoded = held.decode(MetadataRequest::parse);
-    if sliced::is_long(core, named(held.request.version, &decoded)) {
+    let named = named(held.request.version, &decoded);
+    if rows::is_long(core, named) {
         return None;
     }
 
-    let rows = permitted_rows(core, &held.request, &decoded);
+    let check = row_check(core, &held.request, &decoded, named.is_none());
+    let rows: Vec<_> = match named {
+        Some(named) => named
+            .iter()
+            .map(|requested| TopicRow::checked(&core.image, &requested, &check))
+            .collect(),
+        None => all_rows(&core.image, check),
+    };
     let topics = rows.iter().filter_map(|row| row.topic);
     let mut partitions =
         topics.flat_map(|topic| (0..topic.partitions).map(move |partition| (topic, partition)));
@@ -75,17 +84,7 @@ fn lacks_leader(core: &Core, held: &HeldRequest) -> Option<bool> {
 }
 
 fn respond_held(cx: &mut Context<'_>, held: &HeldRequest) {
-    respond(cx, &held.request, &held.decode(MetadataRequest::parse));
-}
-
-fn respond(cx: &mut Context<'_>, request: &Request, decoded: &MetadataRequest<'_>) {
-    // An isolated node closes the connection next, so its response cannot wait.
-    if sliced::is_long(cx.core, named(request.version, decoded)) && !cx.core.is_isolated() {
-        return sliced::begin(cx, request, decoded);
-    }
-    cx.core.respond(request, cx.out, |core, bytes| {
-        encode(core, request, decoded, bytes)
-    });
+    rows::respond(cx, &held.request, &held.decode(MetadataRequest::parse));
 }
 
 /// The topics that a request names. Version 0 means all topics with an empty list, later ones with null.
@@ -97,38 +96,25 @@ fn named<'a>(
     topics.filter(|topics| version > 0 || !topics.is_empty())
 }
 
-fn encode(
-    core: &Core,
-    request: &Request,
-    decoded: &MetadataRequest<'_>,
-    bytes: &mut Vec<u8>,
-) -> Encoded {
-    let rows = permitted_rows(core, request, decoded);
-    with_topics(core, request, decoded, &rows, |topics| {
-        encode_around(core, request, decoded, topics, bytes)
-    })
-}
-
-/// Looks up the partitions of `rows`, and passes the response's topics to `encode`.
-fn with_topics<T>(
+/// Encodes `rows` with all their partitions.
+fn encode_topics(
     core: &Core,
     request: &Request,
     decoded: &MetadataRequest<'_>,
     rows: &[TopicRow<'_>],
-    encode: impl FnOnce(&[MetadataResponseTopic<'_>]) -> T,
-) -> T {
+) -> Result<Slice, EncodeError> {
     let lists =
         ReplicaLists::of(core, rows.iter().filter_map(|row| row.topic)).for_request(core, request);
-    let partitions: Vec<Vec<MetadataResponsePartition<'_>>> = rows
-        .iter()
-        .map(|row| partition_rows(core, row.topic, &lists))
-        .collect();
-    let topics: Vec<MetadataResponseTopic<'_>> = rows
-        .iter()
-        .zip(&partitions)
-        .map(|(row, partitions)| topic_response(core, request, decoded, row, partitions))
-        .collect();
-    encode(&topics)
+
+    let mut slice = Slice::default();
+    for row in rows {
+        let partitions = partition_rows(core, row.topic, &lists);
+        slice.push(
+            request,
+            &topic_response(core, request, decoded, row, &partitions),
+        )?;
+    }
+    Ok(slice)
 }
 
 fn topic_response<'a>(
@@ -257,17 +243,6 @@ fn creates(core: &Core, request: &Request, decoded: &MetadataRequest<'_>) -> boo
         && core.node.config.auto_create_topics
 }
 
-/// A denied topic is left out of the list of all. If it was named, its row only repeats the request.
-fn permitted_rows<'a>(
-    core: &'a Core,
-    request: &Request,
-    decoded: &MetadataRequest<'a>,
-) -> Vec<TopicRow<'a>> {
-    let named = named(request.version, decoded);
-    let check = row_check(core, request, decoded, named.is_none());
-    topic_rows(&core.image, named, check)
-}
-
 /// The check of whether the client may see a row.
 fn row_check(
     core: &Core,
@@ -327,26 +302,13 @@ fn missing_topics<'a>(
     })
 }
 
-/// The rows of the requested topics. A topic has one row however often it is named, as
-/// in Kafka: a small request repeating a topic of many partitions would get gigabytes.
-fn topic_rows<'a>(
-    image: &'a Image,
-    named: Option<Array<'a, MetadataRequestTopic<'a>>>,
+/// The rows of all topics. Those that `check` denies are left out.
+fn all_rows(
+    image: &Image,
     check: impl Fn(&TopicRow<'_>) -> Result<(), ErrorCode>,
-) -> Vec<TopicRow<'a>> {
-    let Some(named) = named else {
-        return image
-            .topics_by_name()
-            .map(TopicRow::known)
-            .filter(|row| check(row).is_ok())
-            .collect();
-    };
-    let mut answered = BTreeSet::new();
-    named
-        .iter()
-        .map(|requested| TopicRow::checked(image, &requested, &check))
-        .filter(|row| answered.insert((row.id, row.name)))
-        .collect()
+) -> Vec<TopicRow<'_>> {
+    let rows = image.topics_by_name().map(TopicRow::known);
+    rows.filter(|row| check(row).is_ok()).collect()
 }
 
 /// One topic of the answer.
@@ -415,18 +377,27 @@ mod tests {
     use highwater_groups::OFFSETS_TOPIC;
     use highwater_meta::MetadataRecord;
     use highwater_meta::config::TopicConfig;
+    use highwater_wire::ApiKey;
 
     use super::*;
+    use crate::testing::TestNode;
+
+    /// The first version with null names.
+    const VERSION: i16 = 12;
+
+    fn known_topic() -> MetadataRecord {
+        MetadataRecord::Topic {
+            topic_id: [7; 16],
+            name: "known".to_string(),
+            partitions: 3,
+            core_slot_base: 0,
+            config: Vec::new(),
+        }
+    }
 
     fn image() -> Image {
         let mut image = Image::new(1, TopicConfig::default());
-        image.apply(&MetadataRecord::Topic {
-            topic_id: [7; 16],
-            name: "known".to_string(),
-            partitions: 10_000,
-            core_slot_base: 0,
-            config: Vec::new(),
-        });
+        image.apply(&known_topic());
         image
     }
 
@@ -444,9 +415,36 @@ mod tests {
         }
     }
 
+    /// The response of a node that has the topic of [`image`].
+    fn response_to(requested: &[MetadataRequestTopic<'_>]) -> Vec<u8> {
+        let mut node = TestNode::new(1, &[]);
+        node.apply(&[known_topic()]);
+
+        let request = MetadataRequest {
+            topics: Some(requested.into()),
+            allow_auto_topic_creation: false,
+            ..Default::default()
+        };
+        let mut body = Vec::new();
+        request.encode(VERSION, &mut body).unwrap();
+
+        let client = node.connect(0);
+        node.request(0, client, ApiKey::Metadata, VERSION, &body);
+        node.settle();
+        node.answers(0, client, ApiKey::Metadata, VERSION).remove(0)
+    }
+
+    /// The name, the first byte of the id, and the error of each topic.
+    fn rows_of(response: &[u8]) -> Vec<(Option<&str>, u8, i16)> {
+        let topics = MetadataResponse::parse(VERSION, response).unwrap().topics;
+        topics
+            .iter()
+            .map(|it| (it.name, it.topic_id.0[0], it.error_code))
+            .collect()
+    }
+
     #[test]
     fn a_topic_named_often_has_one_row() {
-        let image = image();
         let requested = [
             by_name("known"),
             by_name("unknown"),
@@ -458,18 +456,18 @@ mod tests {
             by_id(8),
             by_name("b/d"),
         ];
-        let rows = topic_rows(&image, Some(Array::from(&requested)), |_| Ok(()));
-        let rows: Vec<_> = rows
-            .iter()
-            .map(|row| (row.name, row.id.0[0], row.error))
-            .collect();
+        let response = response_to(&requested);
         assert_eq!(
-            rows,
+            rows_of(&response),
             [
-                (Some("known"), 7, ErrorCode::None),
-                (Some("unknown"), 0, ErrorCode::UnknownTopicOrPartition),
-                (Some("b/d"), 0, ErrorCode::InvalidTopicException),
-                (None, 8, ErrorCode::UnknownTopicId),
+                (Some("known"), 7, ErrorCode::None.code()),
+                (
+                    Some("unknown"),
+                    0,
+                    ErrorCode::UnknownTopicOrPartition.code()
+                ),
+                (Some("b/d"), 0, ErrorCode::InvalidTopicException.code()),
+                (None, 8, ErrorCode::UnknownTopicId.code()),
             ]
         );
     }
@@ -483,16 +481,12 @@ mod tests {
             ..by_id(id)
         };
         let requested = [unnamed(7), unnamed(8)];
-        let rows = topic_rows(&image, Some(Array::from(&requested)), |_| Ok(()));
-        let rows: Vec<_> = rows
-            .iter()
-            .map(|row| (row.name, row.id.0[0], row.error))
-            .collect();
+        let response = response_to(&requested);
         assert_eq!(
-            rows,
+            rows_of(&response),
             [
-                (Some("known"), 7, ErrorCode::None),
-                (None, 8, ErrorCode::UnknownTopicId),
+                (Some("known"), 7, ErrorCode::None.code()),
+                (None, 8, ErrorCode::UnknownTopicId.code()),
             ]
         );
         let named = MetadataRequestTopic {

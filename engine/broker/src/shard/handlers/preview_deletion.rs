@@ -257,7 +257,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
 
     let bytes = plan.expected_bytes(cx.core);
     cx.long_responses
-        .begin(cx.core, arrived.request, plan, bytes, cx.out);
+        .begin(cx.core, arrived.request, plan, bytes);
     Ok(())
 }
 

@@ -48,7 +48,7 @@ pub(super) fn handle_describe(
         });
         let bytes = cx.core.image.security.users.by_name.len() * ROW_BYTES;
         cx.long_responses
-            .begin(cx.core, arrived.request, rows, bytes, cx.out);
+            .begin(cx.core, arrived.request, rows, bytes);
         return Ok(());
     }
 

@@ -16,6 +16,7 @@ use highwater_store::LogId;
 
 use super::damage::{damage_of, damage_of_metadata};
 use super::groups::lacks_offsets;
+use crate::base::jobs::Job;
 use crate::base::message::Message;
 use crate::base::partition_table::Owner;
 use crate::core::Core;
@@ -26,7 +27,7 @@ const QUESTIONS_MAX: usize = 1024;
 const SLICE_PARTITIONS: u32 = 512;
 const SLICE_CONNECTIONS: usize = 128;
 
-/// The questions of a core, which take turns. While there are any, a [`Message::OpsSlice`] is on its way.
+/// The questions of a core, which take turns. While there are any, [`Job::Questions`] is queued.
 #[derive(Default)]
 pub(crate) struct Questions(VecDeque<(OpenQuestion, Option<Draft>)>);
 
@@ -114,22 +115,15 @@ fn page<'a>(
 }
 
 impl Shard {
-    pub(super) fn queue_question(
-        &mut self,
-        gauges: &CoreGauges,
-        open: OpenQuestion,
-        out: &mut Outbox<Message>,
-    ) {
-        if self.questions.0.is_empty() {
-            out.continue_later(self.core.id, Message::OpsSlice);
-        }
+    pub(super) fn queue_question(&mut self, gauges: &CoreGauges, open: OpenQuestion) {
+        self.core.jobs.request(Job::Questions);
         if self.questions.0.len() < QUESTIONS_MAX {
             let draft = self.draft(gauges, &open.question);
             self.questions.0.push_back((open, draft));
         }
     }
 
-    /// [`Message::OpsSlice`] has arrived.
+    /// Runs a slice of [`Job::Questions`].
     pub(crate) fn step_questions(&mut self, now: Now, out: &mut Outbox<Message>) {
         match self.questions.0.pop_front().expect("it has asked for this") {
             (open, None) => self.begin_answer(now, open, out),
@@ -145,7 +139,7 @@ impl Shard {
         }
 
         if !self.questions.0.is_empty() {
-            out.continue_later(self.core.id, Message::OpsSlice);
+            self.core.jobs.request(Job::Questions);
         }
     }
 

@@ -6,13 +6,14 @@ use highwater_ops::figures::{
     CoreFigures, GroupDetail, GroupPlace, GroupsPage, NextRecord, OFFSETS_LISTED_MAX,
 };
 use highwater_ops::{Answer, OpenQuestion, Question};
-use highwater_port::{Command, CoreGauges, Outbox, Service};
+use highwater_port::{CoreGauges, Outbox, Service};
 use highwater_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use highwater_wire::records::RecordBatchBuilder;
 use highwater_wire::{ApiKey, Array};
 
+use crate::base::jobs::Job;
 use crate::base::message::Message;
 use crate::parts::coordinators::groups;
 use crate::parts::host::Input;
@@ -37,8 +38,8 @@ fn ask(node: &mut TestNode, core: usize, question: Question) -> Answer {
         Message::Ops(Box::new(asked)),
         &mut out,
     );
-    while let Some(Command::Continue(own, message)) = out.take_commands().pop() {
-        shard.on_message(now, own, message, &mut out);
+    while shard.core.jobs.is_queued(Job::Questions) {
+        shard.on_message(now, shard.core.id, Message::Slice, &mut out);
     }
     answer.try_recv().expect("it needs only turns of its core")
 }
@@ -182,7 +183,7 @@ fn a_wide_group_that_leaves_between_two_slices_is_not_listed_in_part() {
     let (asked, mut answer) = OpenQuestion::new(Question::Group { group });
     let (now, mut out) = (node.now, Outbox::default());
     let shard = node.shard(0);
-    shard.answer_ops(now, &CoreGauges::default(), asked, &mut out);
+    shard.answer_ops(now, &CoreGauges::default(), asked);
     shard.step_questions(now, &mut out);
     shard.coordinators.groups.step(now, Input::Resign(0));
     shard.step_questions(now, &mut out);

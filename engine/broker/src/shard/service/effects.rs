@@ -11,6 +11,7 @@ use highwater_replication::{Channel, Effect};
 use highwater_store::{LogId, StoreEvent};
 use highwater_tiering::host as tiers;
 
+use crate::base::jobs::Job;
 use crate::base::log_facts::Tenant;
 use crate::base::reads::PendingRead;
 use crate::base::shutdown::Stop;
@@ -91,6 +92,7 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
         }
         Effect::Rejected(rejection) => reports::rejected(&rejection),
         Effect::PeerRejected(why) => tracing::warn!(%why, "a node was rejected"),
+        Effect::NeedsSlice(job) => cx.core.jobs.request(Job::Replicator(job)),
         Effect::Fence(_) | Effect::ResendReports => {}
     }
 }
@@ -235,7 +237,7 @@ fn handle_compaction_event(cx: &mut Context<'_>, event: StoreEvent) {
     if let StoreEvent::LookupRead { result, .. } = event {
         compaction.cleaner.take_read(result);
     }
-    cx.policies.compaction.wake(cx.core, cx.out);
+    cx.core.jobs.request(Job::Compaction);
 }
 
 /// More of a partition is durable or committed.

@@ -25,8 +25,6 @@ impl Shard {
         let (core, queries, policies) = (&mut self.core, &mut self.queries, &mut self.policies);
         match message {
             Message::Metadata(batch) => self.owners.metadata.receive(batch),
-            Message::MetadataSlice => self.step_backlog(now, out),
-            Message::ProposalSlice => self.owners.metadata.node().resume_proposal(),
             Message::MetadataApplied { upto } => {
                 let (owners, mut cx) = self.split(now, out);
                 owners.metadata.node().applied_by(&mut cx, from, upto);
@@ -40,11 +38,8 @@ impl Shard {
                 .produces
                 .append_for(core, policies, now, from, forward, out),
             Message::ProduceDone(forward) => self.produces.settled_elsewhere(core, forward, out),
-            Message::CallSlice => policies.calls.resume(),
-            Message::Unpack => core.unpacking.is_scheduled = false,
-            Message::LongResponse => self.split(now, out).1.step_long_response(),
-            Message::SliceResponses(it) => self.long_responses.resume(core, it, out),
-            Message::SliceReplies(it) => self.long_responses.replied(core, &it.0, &it.1, out),
+            Message::Slice => self.run_slice(now, out),
+            Message::LongResponse(mail) => self.long_responses.receive(core, mail),
             Message::Fetch(mail) => self
                 .split(now, out)
                 .1
@@ -71,12 +66,8 @@ impl Shard {
             }
             Message::Verified(verified) => self.login(out).verified(now, *verified),
             Message::Charges(report) => policies.quotas.learn_charges(now, &report),
-            Message::Compact => policies.compaction.step(core, now, out),
-            Message::Tier => self.step_tiers(now, Input::Tick, out),
             Message::Checkpoint(node, envelope) => self.step_checkpoint(now, node, *envelope, out),
-            Message::CheckpointSlice(ticket) => self.continue_checkpoint(now, ticket, out),
             Message::Bucket(done) => self.step_tiers(now, Input::Done(done), out),
-            Message::OpsSlice => self.step_questions(now, out),
             Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
                 unreachable!("it comes from the operations thread, or with a connection")
             }
@@ -93,14 +84,6 @@ impl Shard {
         let mut cx = self.split(now, out).1;
         let (all, mut cx) = cx.hosts();
         all.receive(&mut cx, from, mail);
-    }
-
-    fn step_backlog(&mut self, now: Now, out: &mut Outbox<Message>) {
-        let (owners, mut cx) = self.split(now, out);
-        owners
-            .replicas
-            .run_slice(&mut cx, &mut owners.metadata.backlog);
-        owners.metadata.await_backlog(&mut cx);
     }
 
     fn submit(
@@ -136,12 +119,7 @@ impl Shard {
         owners.checkpoints.receive(&mut cx, from, envelope);
     }
 
-    fn continue_checkpoint(&mut self, now: Now, ticket: u64, out: &mut Outbox<Message>) {
-        let (owners, mut cx) = self.split(now, out);
-        owners.checkpoints.run_slice(&mut cx, ticket);
-    }
-
-    fn step_tiers(&mut self, now: Now, mut input: Input, out: &mut Outbox<Message>) {
+    pub(super) fn step_tiers(&mut self, now: Now, mut input: Input, out: &mut Outbox<Message>) {
         let (owners, mut cx) = self.split(now, out);
         if let Input::Done(done) = &mut input
             && let Done::Checkpoint(ticket, result) = &mut **done

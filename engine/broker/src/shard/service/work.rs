@@ -4,6 +4,7 @@ use highwater_base::{CoreId, Now};
 use highwater_port::Frame;
 use highwater_wire::ApiKey;
 
+use crate::base::jobs::{Job, Jobs};
 use crate::base::message::Message;
 use crate::base::meters::turns::{LongTurns, Work};
 use crate::core::Core;
@@ -15,30 +16,21 @@ pub(super) fn of_request(frame: &Frame<'_>) -> Work {
 }
 
 #[inline]
-pub(super) fn of_message(message: &Message) -> Work {
+pub(super) fn of_message(message: &Message, jobs: &Jobs) -> Work {
     match message {
+        Message::Slice => jobs.first().map_or(Work::Other, of_job),
         Message::Produce(_) | Message::ProduceDone(_) => Work::Request(ApiKey::Produce as i16),
         Message::Fetch(_) => Work::Request(ApiKey::Fetch as i16),
         Message::Metadata(_)
-        | Message::MetadataSlice
-        | Message::ProposalSlice
         | Message::MetadataApplied { .. }
         | Message::Change { .. }
         | Message::ChangeDone { .. } => Work::Metadata,
         Message::Query { .. } | Message::QueryDone { .. } => Work::Queries,
-        Message::Coordinator(_) | Message::Queue(_) | Message::Call(..) | Message::CallSlice => {
-            Work::Coordinators
-        }
+        Message::Coordinator(_) | Message::Queue(_) | Message::Call(..) => Work::Coordinators,
         Message::Replicator(_) => Work::Replication,
-        Message::Compact => Work::Compaction,
-        Message::Tier
-        | Message::Bucket(_)
-        | Message::Checkpoint(..)
-        | Message::CheckpointSlice(_) => Work::Tiering,
-        Message::LongResponse | Message::SliceReplies(_) | Message::SliceResponses(_) => {
-            Work::Response
-        }
-        Message::Ops(_) | Message::OpsSlice => Work::Monitoring,
+        Message::Bucket(_) | Message::Checkpoint(..) => Work::Tiering,
+        Message::LongResponse(_) => Work::Response,
+        Message::Ops(_) => Work::Monitoring,
         Message::Console(_)
         | Message::BadRange { .. }
         | Message::Found(..)
@@ -47,9 +39,21 @@ pub(super) fn of_message(message: &Message) -> Work {
         | Message::Offline(_)
         | Message::Adopt(_)
         | Message::Counters(_)
-        | Message::Unpack
         | Message::Verified(_)
         | Message::Charges(_) => Work::Other,
+    }
+}
+
+fn of_job(job: Job) -> Work {
+    match job {
+        Job::Metadata | Job::Proposal => Work::Metadata,
+        Job::Replicator(_) => Work::Replication,
+        Job::Compaction => Work::Compaction,
+        Job::Tiering | Job::Checkpoint => Work::Tiering,
+        Job::Calls | Job::Host(..) | Job::ShareQueues => Work::Coordinators,
+        Job::LongResponses => Work::Response,
+        Job::Questions => Work::Monitoring,
+        Job::Unpacking => Work::Other,
     }
 }
 

@@ -242,6 +242,34 @@ fn begin_batch(node: &mut TestNode, record: MetadataRecord) {
     service.on_message(node.now, CoreId(0), Message::Metadata(batch), out);
 }
 
+#[test]
+fn a_core_that_is_behind_applies_small_batches_in_slices() {
+    const SLICE_RECORDS: i64 = 1024;
+    const BATCH_RECORDS: i64 = SLICE_RECORDS / 8;
+    const SLICES: i64 = 3;
+
+    // An empty image would skip every record before a snapshot.
+    let mut node = TestNode::new(2, &[("orders", 1)]);
+    let now = node.now;
+    let MemoryHost { service, out, .. } = &mut node.cores[1].host;
+    for first in (1..=SLICES * SLICE_RECORDS).step_by(BATCH_RECORDS as usize) {
+        let ids = first..first + BATCH_RECORDS;
+        let records = ids.map(|next| MetadataRecord::ProducerIds { next });
+        service.owners.metadata.receive(CommittedBatch {
+            first: first as u64,
+            records: Arc::new(records.collect()),
+            derived: Arc::default(),
+            decided_ms: now.wall_ms,
+        });
+    }
+
+    service.drain(now, out);
+    for slice in 1..=SLICES {
+        assert_eq!(service.core.image.next_producer_id(), slice * SLICE_RECORDS);
+        service.on_message(now, CoreId(1), Message::Slice, out);
+    }
+}
+
 fn has_backlog(node: &mut TestNode) -> bool {
     !node.shard(1).owners.metadata.backlog.jobs.is_empty()
 }

@@ -1,5 +1,7 @@
 //! Which resources and keys a request selects.
 
+use highwater_wire::describe_configs::DescribeConfigsResponse;
+
 use super::*;
 
 fn requested<'a>(name: &'a str, keys: Option<&'a [&'a str]>) -> DescribeConfigsResource<'a> {

@@ -1,4 +1,4 @@
-//! A DescribeAcls that looks at many ACLs. It first sorts them by resource, and then encodes the resources.
+//! The resources of a DescribeAcls response. It first sorts the ACLs by resource, and then encodes those.
 //!
 //! Unlike other long responses it shows one moment. A tool that copies ACLs could otherwise get a new
 //! permission without the denial that was created before it.
@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use highwater_security::acl::{Acl, AclFilter};
-use highwater_wire::describe_acls::{AclDescription, DescribeAclsResource, DescribeAclsResponse};
+use highwater_wire::describe_acls::{
+    AclDescription, DescribeAclsResource, DescribeAclsResponse, RoleMember,
+};
 use highwater_wire::{Array, EncodeError};
 
-use super::description_of;
 use crate::base::message::QueryResult;
 use crate::base::request::{Arrived, Request};
 use crate::core::{Core, Encoded};
@@ -21,41 +22,73 @@ const SLICE_ENTRIES: usize = 256;
 /// The memory of an ACL with a resource of its own.
 const ACL_BYTES: usize = 256;
 
+/// Encoded ACLs by resource type, name and pattern type.
+type Resources = BTreeMap<(i8, String, i8), Slice>;
+
 struct AclRows {
     filter: AclFilter,
+    lists_roles: bool,
     /// The generation of the ACLs when the request arrived.
     generation: u64,
     /// Where the next slice goes on sorting. `None` before the first slice, and when all are sorted.
     next: Option<Acl>,
     is_sorted: bool,
-    /// Encoded ACLs by resource type, name and pattern type.
-    resources: BTreeMap<(i8, String, i8), Slice>,
+    resources: Resources,
 }
 
-pub(super) fn is_long(core: &Core, filter: &AclFilter) -> bool {
+/// Whether the ACLs are indexed by something that this filter names.
+fn is_indexed(filter: &AclFilter) -> bool {
     let [name, principal, _] = &filter.texts;
     let [_, pattern_type, ..] = filter.codes;
-    let is_indexed = principal.is_some() || name.is_some() && pattern_type != AclFilter::MATCH;
-    !is_indexed && core.image.security.acls.count() > SLICE_ENTRIES
+    principal.is_some() || name.is_some() && pattern_type != AclFilter::MATCH
 }
 
-pub(super) fn begin(cx: &mut Context<'_>, arrived: &Arrived<'_>, filter: AclFilter) {
+pub(super) fn respond(
+    cx: &mut Context<'_>,
+    arrived: &Arrived<'_>,
+    filter: AclFilter,
+    lists_roles: bool,
+) {
     let security = &cx.core.image.security;
     let bytes = arrived.body().len() + security.acls.count() * ACL_BYTES;
+    // Roles are read after the last slice, but have to show the same moment as the ACLs.
+    let is_long = security.acls.count() > SLICE_ENTRIES && !is_indexed(&filter) && !lists_roles;
+
     let rows = AclRows {
         filter,
+        lists_roles,
         generation: security.acl_generation,
         next: None,
         is_sorted: false,
         resources: BTreeMap::new(),
     };
-    cx.long_responses
-        .begin(cx.core, arrived.request, Box::new(rows), bytes, cx.out);
+    cx.respond_with(arrived.request, rows, is_long.then_some(bytes));
+}
+
+fn add(resources: &mut Resources, request: &Request, acl: &Acl) -> Encoded {
+    let [resource_type, pattern_type, operation, permission_type] = acl.codes();
+    let description = AclDescription {
+        principal: &acl.principal,
+        host: &acl.host,
+        operation,
+        permission_type,
+    };
+    let resource = (resource_type, acl.name.clone(), pattern_type);
+    let acls = resources.entry(resource).or_default();
+    acls.push(request, &description)
 }
 
 impl AclRows {
     fn sort_slice(&mut self, core: &Core, request: &Request) -> Encoded {
         let security = &core.image.security;
+        if is_indexed(&self.filter) {
+            for acl in security.acls.matching(&self.filter) {
+                add(&mut self.resources, request, acl)?;
+            }
+            self.is_sorted = true;
+            return Ok(());
+        }
+
         let mut room = SLICE_ENTRIES;
         if security.acl_generation != self.generation {
             // Start again in one step, so that a stream of changes cannot starve the response.
@@ -73,10 +106,7 @@ impl AclRows {
             room = room.saturating_sub(list.len());
 
             for acl in list.iter().filter(|it| self.filter.matches(it)) {
-                let [resource_type, pattern_type, ..] = acl.codes();
-                let resource = (resource_type, acl.name.clone(), pattern_type);
-                let acls = self.resources.entry(resource).or_default();
-                acls.push(request, &description_of(acl))?;
+                add(&mut self.resources, request, acl)?;
             }
         }
         self.is_sorted = true;
@@ -120,13 +150,19 @@ impl Rows for AclRows {
 
     fn encode_blank(
         &self,
-        _: &Core,
+        core: &Core,
         request: &Request,
         count: usize,
         bytes: &mut Vec<u8>,
     ) -> Encoded {
         let resources = vec![DescribeAclsResource::default(); count];
+        let pairs = core.image.security.acls.roles.pairs();
+        let memberships: Vec<_> = pairs
+            .take_while(|_| self.lists_roles)
+            .map(|(role, member)| RoleMember { role, member })
+            .collect();
         let response = DescribeAclsResponse {
+            memberships: Array::from(&memberships),
             resources: Array::from(&resources),
             ..Default::default()
         };

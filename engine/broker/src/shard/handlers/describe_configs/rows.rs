@@ -1,21 +1,21 @@
-//! A DescribeConfigs request for many resources is answered a few resources at a time.
+//! The resources of a DescribeConfigs response, a few in each slice.
 
 use std::collections::BTreeSet;
 
 use highwater_wire::array::UnreadArray;
 use highwater_wire::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult,
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, DescribeConfigsResult,
 };
 use highwater_wire::{Array, EncodeError};
 
-use super::{Keys, RESOURCES_PER_ANSWER_MAX, distinct, encode, with_results};
+use super::{Keys, RESOURCES_PER_ANSWER_MAX, describe, distinct, encode_resource};
 use crate::base::message::QueryResult;
 use crate::base::request::Request;
 use crate::core::{Core, Encoded};
 use crate::parts::context::Context;
 use crate::parts::long_responses::{Rows, Slice};
 
-pub(super) const SLICE_RESOURCES: usize = 8;
+const SLICE_RESOURCES: usize = 8;
 /// A topic's values take about this much, and so do their synonyms. Their documentation takes twice that.
 const VALUES_BYTES: usize = 1536;
 
@@ -28,7 +28,11 @@ struct ResourceRows {
     room: usize,
 }
 
-pub(super) fn begin(cx: &mut Context<'_>, request: &Request, decoded: &DescribeConfigsRequest<'_>) {
+pub(super) fn respond(
+    cx: &mut Context<'_>,
+    request: &Request,
+    decoded: &DescribeConfigsRequest<'_>,
+) {
     let unread = match without_repeats(decoded, request.version) {
         Ok(unread) => unread,
         Err(error) => return cx.core.respond(request, cx.out, |_, _| Err(error)),
@@ -43,13 +47,14 @@ pub(super) fn begin(cx: &mut Context<'_>, request: &Request, decoded: &DescribeC
     let factor =
         1 + usize::from(decoded.include_synonyms) + 2 * usize::from(decoded.include_documentation);
     let bytes = unread.len().min(room) * factor * VALUES_BYTES;
-    let rows = Box::new(ResourceRows {
+    let is_long = unread.len() > SLICE_RESOURCES;
+
+    let rows = ResourceRows {
         unread,
         options,
         room,
-    });
-    cx.long_responses
-        .begin(cx.core, *request, rows, bytes, cx.out);
+    };
+    cx.respond_with(*request, rows, is_long.then_some(bytes));
 }
 
 /// The resources of a request. One that is named several times gets the keys of all its mentions.
@@ -113,18 +118,20 @@ impl Rows for ResourceRows {
         request: &Request,
         _: &[QueryResult],
     ) -> Result<Slice, EncodeError> {
-        let mut slice = Slice::default();
+        let (access, mut slice) = (core.access(request), Slice::default());
         while slice.rows() < SLICE_RESOURCES
             && let Some(resource) = self.unread.pop::<DescribeConfigsResource<'_>>()
         {
-            let resources = [resource];
-            let one = DescribeConfigsRequest {
-                resources: Array::from(&resources),
-                ..self.options
-            };
-            with_results(core, request, &one, &mut self.room, |results| {
-                slice.push(request, &results[0])
-            })?;
+            let requested = &distinct(std::iter::once(resource))[0];
+            let found = describe(core, access, requested, self.room);
+            self.room -= usize::from(!found.entries.is_empty());
+            encode_resource(
+                core,
+                request,
+                &self.options,
+                (requested, &found),
+                &mut slice,
+            )?;
         }
         Ok(slice)
     }
@@ -140,10 +147,11 @@ impl Rows for ResourceRows {
         count: usize,
         bytes: &mut Vec<u8>,
     ) -> Encoded {
-        encode(
-            request.version,
-            &vec![DescribeConfigsResult::default(); count],
-            bytes,
-        )
+        let results = vec![DescribeConfigsResult::default(); count];
+        let response = DescribeConfigsResponse {
+            results: Array::from(&results),
+            ..Default::default()
+        };
+        response.encode(request.version, bytes)
     }
 }

@@ -1,5 +1,5 @@
-//! A Metadata response with many partitions. The list of all topics is chosen and authorized when it
-//! begins, and named topics a few at a time.
+//! The topics of a Metadata response, in one slice or several. The list of all topics is chosen and
+//! authorized when the response begins, and named topics a few at a time.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use highwater_wire::metadata::{
 use highwater_wire::{Array, EncodeError};
 
 use super::{
-    TopicRow, encode_around, named, partition_row, permitted_rows, row_check, topic_response,
-    with_topics,
+    TopicRow, all_rows, encode_around, encode_topics, named, partition_row, row_check,
+    topic_response,
 };
 use crate::base::message::QueryResult;
 use crate::base::request::Request;
@@ -43,7 +43,8 @@ struct ChosenTopics {
     topics: VecDeque<ChosenTopic>,
     /// The named topics that follow `topics`.
     unread: UnreadArray,
-    /// The named topics that have been chosen. Each has one row, however often it is named.
+    /// The named topics that have been chosen. Each has one row however often it is named, as in Kafka:
+    /// a small request that repeats a topic of many partitions would get gigabytes.
     seen: BTreeSet<(TopicId, Option<Arc<str>>)>,
     /// The request without its topics.
     options: MetadataRequest<'static>,
@@ -65,22 +66,23 @@ fn expected_entries(core: &Core, requested: MetadataRequestTopic<'_>) -> usize {
     1 + topic.map_or(0, |it| it.partitions() as usize)
 }
 
+/// Whether a look at every requested partition takes longer than a slice.
 pub(super) fn is_long(core: &Core, named: Option<Array<'_, MetadataRequestTopic<'_>>>) -> bool {
-    core.image.entry_count() > SLICE_ENTRIES
-        && named.is_none_or(|named| {
-            let entries = named.iter().map(|it| expected_entries(core, it));
-            named.len() > SLICE_ENTRIES || entries.sum::<usize>() > SLICE_ENTRIES
-        })
+    let Some(named) = named else {
+        return core.image.entry_count() > SLICE_ENTRIES;
+    };
+    let entries = named.iter().map(|it| expected_entries(core, it));
+    named.len() > SLICE_ENTRIES || entries.sum::<usize>() > SLICE_ENTRIES
 }
 
-pub(super) fn begin(cx: &mut Context<'_>, request: &Request, decoded: &MetadataRequest<'_>) {
+pub(super) fn respond(cx: &mut Context<'_>, request: &Request, decoded: &MetadataRequest<'_>) {
     let named = named(request.version, decoded);
     let unread = UnreadArray::of(named.unwrap_or_default());
     let mut topics = VecDeque::new();
     let entries: usize = if let Some(named) = named {
         named.iter().map(|it| expected_entries(cx.core, it)).sum()
     } else {
-        let rows = permitted_rows(cx.core, request, decoded);
+        let rows = all_rows(&cx.core.image, row_check(cx.core, request, decoded, true));
         topics.extend(rows.iter().map(ChosenTopic::of));
         rows.iter().map(entries_of).sum()
     };
@@ -88,6 +90,9 @@ pub(super) fn begin(cx: &mut Context<'_>, request: &Request, decoded: &MetadataR
     let bytes = 2 * unread.bytes()
         + (topics.len() + unread.len()) * TOPIC_BYTES
         + entries.min(cx.core.image.entry_count()) * PARTITION_BYTES;
+
+    // An isolated node closes the connection next, so its response cannot wait for slices.
+    let is_long = entries > SLICE_ENTRIES && !cx.core.is_isolated();
 
     let chosen = ChosenTopics {
         topics,
@@ -102,8 +107,7 @@ pub(super) fn begin(cx: &mut Context<'_>, request: &Request, decoded: &MetadataR
         lists_all: named.is_none(),
         partitions: Slice::default(),
     };
-    cx.long_responses
-        .begin(cx.core, *request, Box::new(chosen), bytes, cx.out);
+    cx.respond_with(*request, chosen, is_long.then_some(bytes));
 }
 
 impl ChosenTopic {
@@ -228,9 +232,7 @@ impl Rows for ChosenTopics {
         let rows: Vec<_> = rows
             .filter(|it| it.topic.is_some() || !self.lists_all)
             .collect();
-        with_topics(core, request, &self.options, &rows, |topics| {
-            Slice::of(request, topics)
-        })
+        encode_topics(core, request, &self.options, &rows)
     }
 
     fn is_empty(&self) -> bool {
