@@ -99,8 +99,8 @@ pub enum Effect {
     },
     /// A node that does not belong to this cluster was rejected, for this reason.
     PeerRejected(String),
-    /// The host has to call [`crate::Replicator::run_slice`] after it has served new inputs. One call covers
-    /// all requests for the same job until then.
+    /// The host has to call [`crate::Replicator::run_slice`] after it has served new inputs. One call
+    /// covers all requests for the same job until then.
     NeedsSlice(ReplicatorJob),
 }
 

@@ -102,7 +102,7 @@ impl Jobs {
         self.queue.pop_front()
     }
 
-    /// Asks the host for the next slice. This is the last step of a turn, because any other may request one.
+    /// Asks the host for the next slice. This ends a turn, because each earlier step may request one.
     #[inline]
     pub fn end_turn(&mut self, core: CoreId, out: &mut Outbox<Message>) {
         if !self.queue.is_empty() && !self.awaits_slice {

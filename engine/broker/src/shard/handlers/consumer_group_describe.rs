@@ -8,7 +8,12 @@ use super::group_descriptions::{GroupRow, describe_handler, described_assignment
 use super::list;
 use crate::core::access::Access;
 
-describe_handler!(Consumer, wire::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse}, group, member);
+describe_handler!(
+    Consumer,
+    wire::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse},
+    group,
+    member
+);
 
 fn group<'a>(_: &'a Bump, group: &'a DescribedConsumerGroup) -> wire::DescribedGroup<'a> {
     wire::DescribedGroup {

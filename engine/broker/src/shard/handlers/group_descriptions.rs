@@ -58,8 +58,8 @@ pub(super) trait Layout: Send + 'static {
 /// Defines `handle` and the [`Layout`] of one API. It is a macro because each schema generates its own
 /// types for the same fields.
 ///
-/// `$group` and `$member` return a `DescribedGroup` and a `Member` of the module `$wire`, with the fields of
-/// this kind only.
+/// `$group` and `$member` return a `DescribedGroup` and a `Member` of the module `$wire`, with the fields
+/// of this kind only.
 macro_rules! describe_handler {
     ($kind:ident, $wire:ident::{$request:ident, $response:ident}, $group:ident, $member:ident) => {
         pub(super) use handler::handle;

@@ -8,7 +8,12 @@ use super::group_descriptions::{GroupRow, describe_handler};
 use super::list;
 use crate::core::access::Access;
 
-describe_handler!(Streams, wire::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse}, group, member);
+describe_handler!(
+    Streams,
+    wire::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse},
+    group,
+    member
+);
 
 fn group<'a>(arena: &'a Bump, group: &'a DescribedConsumerGroup) -> wire::DescribedGroup<'a> {
     wire::DescribedGroup {
