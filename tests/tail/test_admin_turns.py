@@ -77,7 +77,7 @@ def call(connection, api, team):
 
 @pytest.fixture(scope="module")
 def cluster(args):
-    with turn_meter(args.binary) as meter, machine.directory("turns") as directory:
+    with turn_meter() as meter, machine.directory("turns") as directory:
         with (
             Cluster(args.binary, directory, sets=SETTINGS, places=meter.places()) as nodes,
             nodes[1].connect() as connection,
@@ -107,9 +107,9 @@ def test_administering_a_team_makes_no_long_turn(cluster, api):
         if api == "ElectLeaders":
             call(connection, "AlterPartitionReassignments", attempt + 1)
             time.sleep(HANDOVER_SECONDS)
-            meter.longest_ns.value = 0
+            meter.reset()
 
         call(connection, api, TEAMS + attempt)
         time.sleep(HANDOVER_SECONDS if api == "ElectLeaders" else APPLY_SECONDS)
 
-    check(meter.longest_ms(broker, action))
+    check(meter.measure(broker, action))

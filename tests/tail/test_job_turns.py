@@ -13,7 +13,7 @@ from kit.protocol import Api
 from kit.records import record_batch
 from kit.waiting import until
 from tail import many_topics
-from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, turn_meter
+from tail.turn_meter import ATTEMPTS, MARKS, excess, turn_meter
 
 pytestmark = MARKS
 ROUND_S = 0.5
@@ -25,15 +25,15 @@ TIERED = [f"topic-{it}" for it in range(2000)]
 
 
 class Node:
-    """A broker, and the longest turn of each job that was measured."""
+    """A broker, and the counts of each job that exceed their limits."""
 
     def __init__(self, meter, broker, connection):
         self.meter, self.broker, self.connection = meter, broker, connection
-        self.longest_ms = {}
+        self.excess = {}
 
     def measure(self, job, action):
-        print(job, end=": ")
-        self.longest_ms[job] = self.meter.longest_ms(self.broker, action)
+        if found := excess(self.meter.measure(self.broker, action, job)):
+            self.excess[job] = found
 
     def watch(self, job, seconds):
         self.measure(job, lambda _: time.sleep(seconds))
@@ -68,13 +68,13 @@ class Node:
 @contextlib.contextmanager
 def watched(args, *sets):
     with (
-        turn_meter(args.binary) as meter,
+        turn_meter() as meter,
         running(args, cores=1, sets=sets, environment=meter.environment) as broker,
         broker.connect() as connection,
     ):
         node = Node(meter, broker, connection)
         yield node
-    assert not {job: ms for job, ms in node.longest_ms.items() if not 0 < ms <= TURN_MS_MAX}
+    assert not node.excess
 
 
 def scrub(node):
@@ -187,7 +187,7 @@ def test_forgetting_many_producers_makes_no_long_turn(args):
             if attempt:
                 expire_after(10**9)
                 add_producers(node, ids[:-1])
-            node.meter.longest_ns.value = 0
+            node.meter.reset()
             expire_after(1)
             time.sleep(2 * ROUND_S)
 
@@ -291,7 +291,7 @@ def test_uploads_and_checkpoints_make_no_long_turn(args, directory):
             batch = record_batch([bytes(1000)] * 100)
             wanted = node.metric("tier_uploaded_bytes_total") + 100 * len(batch)
             assert not any(kafka.produce(node.connection, "topic-0", batch)[0] for _ in range(100))
-            node.meter.longest_ns.value = 0
+            node.meter.reset()
             until(lambda: node.metric("tier_uploaded_bytes_total") >= wanted, "an upload")
 
         def publish(attempt):

@@ -32,7 +32,7 @@ WITHOUT_ROW = {
 }
 
 # These requests are one step, whose cost grows with the entries that the client lists. Each row has
-# the entries that must fit into one turn, and those that it sends. It may take that much longer.
+# the entries that must fit into one turn, and those that it sends. It may do that much more.
 # docs/internals/broker.md has the reasons.
 WIDE_ROWS = {
     "Produce of 1,000 batches": (500, 1000),
@@ -42,6 +42,10 @@ WIDE_ROWS = {
     "AlterShareGroupOffsets": (500, 1000),
     "SyncGroup": (500, MEMBERS),
 }
+# A known long turn: a connection's first fetch of a partition allocates its subscription and its
+# watch in the fetch's one step. These are the partitions of such a fetch, and the bytes of each.
+FIRST_FETCHES = {"Fetch": 5000, "Fetch of all partitions": 20_000}
+FIRST_FETCH_BYTES = 1100
 
 
 def repeat(fields=lambda _: {}, errors=()):
@@ -50,9 +54,14 @@ def repeat(fields=lambda _: {}, errors=()):
     def prepare(node, api):
         schema, version = SCHEMAS[api], version_of(api)
         request = schema.key, version, schema.body(version, fields(node))
-        found = messages.errors(schema.parse(version, node.connection.call(*request)))
-        assert found <= set(errors)
-        return lambda _: node.connection.call(*request)
+
+        def attempt(number):
+            response = node.connection.call(*request)
+            # Parsing a wide response takes long, and all of them are alike.
+            if number == 0:
+                assert messages.errors(schema.parse(version, response)) <= set(errors)
+
+        return attempt
 
     return prepare
 
@@ -270,7 +279,7 @@ ROWS |= {
 @pytest.fixture(scope="module")
 def crowded(args):
     with (
-        turn_meter(args.binary) as meter,
+        turn_meter() as meter,
         running(args, cores=1, sets=crowded_node.SETTINGS, environment=meter.environment) as broker,
         contextlib.ExitStack() as stack,
     ):
@@ -288,7 +297,14 @@ def test_a_request_makes_no_long_turn(crowded, row):
     node, meter = crowded
     action = ROWS[row](node, row.split()[0])
     fitting, sent = WIDE_ROWS.get(row, (1, 1))
-    check(meter.longest_ms(node.broker, action) * fitting / sent)
+    worst = meter.measure(node.broker, action)
+
+    if row in FIRST_FETCHES:
+        # Only the first attempt may exceed the limit, and only its allocated bytes.
+        first, *later = worst.attempts
+        assert first.allocated_bytes <= FIRST_FETCHES[row] * FIRST_FETCH_BYTES
+        worst = worst._replace(attempts=[first._replace(allocated_bytes=0), *later])
+    check(worst, width=sent / fitting)
 
 
 def test_rewriting_and_loading_offsets_makes_no_long_turn(args):
@@ -304,12 +320,12 @@ def test_rewriting_and_loading_offsets_makes_no_long_turn(args):
         with broker.connect() as connection:
             # The turns of the startup have ended with the first response.
             messages.call(connection, "ListGroups", 0)
-            meter.longest_ns.value = 0
+            meter.reset()
             until(lambda: not messages.errors(messages.call(connection, "ListGroups", 0)), "a load")
 
     sets = ["offsets_topic_partitions=1"]
     with (
-        turn_meter(args.binary) as meter,
+        turn_meter() as meter,
         running(args, cores=1, sets=sets, environment=meter.environment) as broker,
     ):
         with broker.connect() as connection:
@@ -320,7 +336,7 @@ def test_rewriting_and_loading_offsets_makes_no_long_turn(args):
         requests = [{"group_id": f"group-{it}", "topics": offsets(names)} for it in range(100)]
         bodies = [schema.body(version, it) for it in requests]
 
-        check(meter.longest_ms(broker, rewrite))
+        check(meter.measure(broker, rewrite, "rewrite"))
         values, _ = operations.samples(operations.get(broker, "/metrics"))
         assert operations.total(values, "highwater_group_snapshots_total") >= ATTEMPTS
-        check(meter.longest_ms(broker, load))
+        check(meter.measure(broker, load, "load"))

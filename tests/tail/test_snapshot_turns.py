@@ -16,7 +16,7 @@ pytestmark = MARKS
 @pytest.fixture
 def cluster(args):
     with (
-        turn_meter(args.binary) as meter,
+        turn_meter() as meter,
         machine.directory("turns") as directory,
         Cluster(args.binary, directory, sets=teams.SETTINGS, places=meter.places()) as nodes,
     ):
@@ -46,4 +46,4 @@ def test_a_snapshot_of_a_busy_metadata_log_makes_no_long_turn(cluster, content):
     users = teams.users(0)
     with nodes[1].connect() as connection:
         CONTENTS[content](connection)
-        check(meter.longest_ms(nodes[1], lambda _: cause_snapshot(nodes, connection, users)))
+        check(meter.measure(nodes[1], lambda _: cause_snapshot(nodes, connection, users)))

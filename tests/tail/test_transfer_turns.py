@@ -5,20 +5,27 @@ import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from kit import kafka
 from kit.checks import running
 from kit.records import record_batch
-from tail.turn_meter import MARKS, TURN_MS_MAX, turn_meter
+from tail.turn_meter import MARKS, check, turn_meter
 
 pytestmark = MARKS
 CONNECTIONS, SENDING_S = 16, 0.05
+# Large requests and responses move in slices of 128 KiB.
+TURN_BYTES_MAX = 512 << 10
 
 
-def test_bulk_producers_and_consumers_make_no_long_turn(args):
+# Only under epoll does the meter count the bytes that the shard receives.
+@pytest.mark.parametrize("driver", ["auto", "epoll"])
+def test_bulk_producers_and_consumers_make_no_long_turn(args, driver):
+    sets = [f"io_driver={driver}"]
     large, small = (record_batch([bytes(it)]) for it in (900_000, 100))
     with (
-        turn_meter(args.binary) as meter,
-        running(args, cores=1, environment=meter.environment) as broker,
+        turn_meter() as meter,
+        running(args, cores=1, sets=sets, environment=meter.environment) as broker,
         contextlib.ExitStack() as stack, ThreadPoolExecutor(CONNECTIONS) as threads,
     ):
         connections = [stack.enter_context(broker.connect()) for _ in range(CONNECTIONS)]
@@ -39,7 +46,6 @@ def test_bulk_producers_and_consumers_make_no_long_turn(args):
             fetched = together(lambda it: kafka.fetch(connections[it], "bulk", it, offset))
             assert all(len(records) == len(large) for *_, records in fetched)
 
-        # The first touch of the tail cache's pages costs more than the copies.
-        for lap in range(30):
-            burst(lap)
-        assert 0 < meter.longest_ms(broker, burst) <= TURN_MS_MAX
+        worst = meter.measure(broker, burst)
+        check(worst)
+        assert 0 < worst.turn.transferred_bytes <= TURN_BYTES_MAX

@@ -1,4 +1,4 @@
-"""The most CPU time that a shard uses between two entries into its ring."""
+"""Changes and descriptions of many partitions make no long turn."""
 
 import contextlib
 import time
@@ -11,29 +11,33 @@ from kit import commands, machine, messages, operations
 from kit.checks import running
 from kit.cluster import Cluster
 from kit.procedures import wait_until_whole
+from kit.waiting import until
 from tail import many_topics
-from tail.turn_meter import ATTEMPTS, MARKS, TURN_MS_MAX, check, turn_meter
+from tail.turn_meter import ATTEMPTS, MARKS, check, turn_meter
 
 pytestmark = MARKS
 # The balancer surveys 20,000 partitions within this time of a change.
 SURVEY_SECONDS = 3
-FAILOVER_SECONDS = 6
+# After a failover the new leaders report the replicas that are not in sync.
+REPORT_SECONDS = 5
+# These only end a test that hangs. A busy machine has to pass.
+FAILOVER_LIMIT_S = WIDE_CHANGE_LIMIT_S = 180
 
 
 @pytest.fixture
 def node(args):
-    """A broker, and a function that returns the longest turn of an action in milliseconds."""
+    """A broker, and a function that measures an action."""
     with (
-        turn_meter(args.binary) as meter,
+        turn_meter() as meter,
         running(args, cores=1, environment=meter.environment) as broker,
     ):
-        yield broker, partial(meter.longest_ms, broker)
+        yield broker, partial(meter.measure, broker)
 
 
 @pytest.fixture
 def cluster(args):
     """Three nodes, and a meter for the turns of all of them."""
-    with turn_meter(args.binary) as meter, machine.directory("turns") as directory:
+    with turn_meter() as meter, machine.directory("turns") as directory:
         places = meter.places()
         with Cluster(args.binary, directory, sets=["balancer_delay_ms=1000"], places=places) as it:
             yield it, meter
@@ -43,7 +47,7 @@ def cluster(args):
 def member(cluster):
     """As `node`, in a cluster."""
     nodes, meter = cluster
-    return nodes[1], partial(meter.longest_ms, nodes[1])
+    return nodes[1], partial(meter.measure, nodes[1])
 
 
 @pytest.mark.parametrize(
@@ -51,7 +55,7 @@ def member(cluster):
     [("Metadata", 1), ("Metadata", 20), ("DescribeConfigs", 1), ("DescribeLogDirs", 1)],
 )
 def test_describing_all_topics_makes_no_long_turn(node, api, clients):
-    broker, longest_ms = node
+    broker, measure = node
     with contextlib.ExitStack() as stack:
         connections = [stack.enter_context(broker.connect()) for _ in range(clients)]
         resources = many_topics.resources(many_topics.create(connections[0], 2000))
@@ -62,11 +66,11 @@ def test_describing_all_topics_makes_no_long_turn(node, api, clients):
             for connection in connections:
                 connection.receive()
 
-        assert 0 < longest_ms(describe) <= TURN_MS_MAX
+        check(measure(describe))
 
 
 def test_listing_all_offsets_makes_no_long_turn(node):
-    broker, longest_ms = node
+    broker, measure = node
     latest = [
         {"partition_index": it, "current_leader_epoch": -1, "timestamp": -1}
         for it in range(many_topics.PARTITIONS)
@@ -77,12 +81,12 @@ def test_listing_all_offsets_makes_no_long_turn(node):
         def list_offsets(_):
             many_topics.call(connection, "ListOffsets", 6, topics=topics)
 
-        assert 0 < longest_ms(list_offsets) <= TURN_MS_MAX
+        check(measure(list_offsets))
 
 
 @pytest.mark.parametrize("creates", [False, True])
 def test_describing_a_wide_topic_makes_no_long_turn(node, creates):
-    broker, longest_ms = node
+    broker, measure = node
     with broker.connect() as connection:
         many_topics.create_wide(connection, "wide")
 
@@ -91,12 +95,10 @@ def test_describing_a_wide_topic_makes_no_long_turn(node, creates):
             many_topics.call(connection, "Metadata", 4, topics=topics,
                              allow_auto_topic_creation=True)
 
-        assert 0 < longest_ms(describe) <= TURN_MS_MAX
+        check(measure(describe))
 
 
-def change_wide_topics(connection, longest_ms):
-    """Returns the longest turn of each change."""
-
+def check_changes_of_wide_topics(broker, measure):
     def create(attempt):
         many_topics.create_wide(connection, f"wide-{attempt}")
 
@@ -106,17 +108,16 @@ def change_wide_topics(connection, longest_ms):
     def delete(attempt):
         many_topics.call(connection, "DeleteTopics", 4, topic_names=[f"wide-{attempt}"])
 
-    return {it.__name__: longest_ms(it) for it in (create, configure, delete)}
+    with broker.connect(WIDE_CHANGE_LIMIT_S) as connection:
+        for change in (create, configure, delete):
+            check(measure(change, change.__name__))
 
 
 def test_creating_configuring_and_deleting_a_wide_topic_makes_no_long_turn(node):
-    broker, longest_ms = node
-    with broker.connect() as connection:
-        found = change_wide_topics(connection, longest_ms)
-    assert all(0 < it <= TURN_MS_MAX for it in found.values()), found
+    check_changes_of_wide_topics(*node)
 
 
-def check_creation_of_topics(broker, longest_ms, count):
+def check_creation_of_topics(broker, measure, count):
     with broker.connect() as connection:
 
         def create(attempt):
@@ -124,7 +125,7 @@ def check_creation_of_topics(broker, longest_ms, count):
                        "replication_factor": -1} for it in range(count)]
             many_topics.call(connection, "CreateTopics", 7, topics=topics)
 
-        check(longest_ms(create))
+        check(measure(create))
 
 
 def test_creating_many_topics_makes_no_long_turn(node):
@@ -136,7 +137,7 @@ def test_creating_many_topics_in_a_cluster_makes_no_long_turn(member):
 
 
 def test_adding_many_partitions_makes_no_long_turn(node):
-    broker, longest_ms = node
+    broker, measure = node
     with broker.connect() as connection:
         names = many_topics.create(connection, ATTEMPTS)
 
@@ -144,19 +145,18 @@ def test_adding_many_partitions_makes_no_long_turn(node):
             topics = [{"name": names[attempt], "count": 10_000, "assignments": None}]
             many_topics.call(connection, "CreatePartitions", 1, topics=topics)
 
-        assert 0 < longest_ms(grow) <= TURN_MS_MAX
+        check(measure(grow))
 
 
 def test_a_changed_default_makes_no_long_turn(node):
-    broker, longest_ms = node
+    broker, measure = node
     with broker.connect() as connection:
         many_topics.create(connection, 2000)
-        found = longest_ms(lambda it: many_topics.set_retention(connection, 10**9 + it))
-    assert 0 < found <= TURN_MS_MAX
+        check(measure(lambda it: many_topics.set_retention(connection, 10**9 + it)))
 
 
 def test_periodic_work_and_a_changed_default_run_in_slices_in_a_cluster(member):
-    broker, longest_ms = member
+    broker, measure = member
     with broker.connect() as connection:
         many_topics.create(connection, 2000)
 
@@ -165,18 +165,12 @@ def test_periodic_work_and_a_changed_default_run_in_slices_in_a_cluster(member):
             many_topics.call(connection, "CreateTopics", 4, topics=[topic])
             time.sleep(SURVEY_SECONDS)
 
-        assert 0 < longest_ms(await_survey) <= TURN_MS_MAX
-        found = longest_ms(lambda it: many_topics.set_retention(connection, 10**9 + it))
-    check(found)
+        check(measure(await_survey, "survey"))
+        check(measure(lambda it: many_topics.set_retention(connection, 10**9 + it), "default"))
 
 
 def test_the_logs_of_a_wide_topic_change_in_slices_in_a_cluster(member):
-    broker, longest_ms = member
-    with broker.connect() as connection:
-        found = change_wide_topics(connection, longest_ms)
-    assert 0 < found["configure"] <= TURN_MS_MAX
-    check(found["delete"])
-    check(found["create"])
+    check_changes_of_wide_topics(*member)
 
 
 def leaders(node):
@@ -189,34 +183,43 @@ def test_a_failover_runs_in_slices(cluster):
     with nodes[1].connect() as connection:
         many_topics.create(connection, 2000)
 
-    # A node that returns leads nothing, so each attempt kills the one that leads most.
-    found = []
-    for _ in range(ATTEMPTS):
-        time.sleep(SURVEY_SECONDS)
-        ((busiest, _),) = Counter(leaders(nodes[1])).most_common(1)
-        meter.longest_ns.value = 0
-        nodes[busiest].kill()
-        # Clients ask for the new leaders at once.
-        leaders(nodes[busiest % 3 + 1])
-        time.sleep(FAILOVER_SECONDS)
-        found.append(meter.longest_ns.value / 1e6)
+    killed = []
 
-        assert set(leaders(nodes[busiest % 3 + 1])) == {1, 2, 3} - {busiest}
-        nodes.start_again([busiest])
+    def restore():
+        if killed:
+            nodes.start_again([killed.pop()])
         wait_until_whole(nodes)
-    print(f"the longest turns took {found} ms")
-    check(min(found))
+
+    def fail_over(_):
+        restore()
+        time.sleep(SURVEY_SECONDS)
+
+        # A node that returns leads nothing, so each attempt kills the one that leads most.
+        ((busiest, _),) = Counter(leaders(nodes[1])).most_common(1)
+        others = {1, 2, 3} - {busiest}
+        meter.reset()
+        nodes[busiest].kill()
+        killed.append(busiest)
+
+        # Clients ask for the new leaders at once.
+        survivor = nodes[min(others)]
+        until(lambda: set(leaders(survivor)) == others, "new leaders", FAILOVER_LIMIT_S, 1)
+        time.sleep(REPORT_SECONDS)
+
+    worst = meter.measure(None, fail_over)
+    restore()
+    check(worst)
 
 
 def test_metrics_of_many_topics_make_no_long_turn(node):
-    broker, longest_ms = node
+    broker, measure = node
     with broker.connect() as connection:
         many_topics.create(connection, 2000)
-    assert 0 < longest_ms(lambda _: operations.get(broker, "/metrics")) <= TURN_MS_MAX
+    check(measure(lambda _: operations.get(broker, "/metrics")))
 
 
 def test_compaction_makes_no_long_turn(args, node):
-    broker, longest_ms = node
+    broker, measure = node
     lines = "".join(f"key-{it % 100_000}:{it:080}\n" for it in range(300_000))
 
     def highwater(words, **options):
@@ -229,4 +232,4 @@ def test_compaction_makes_no_long_turn(args, node):
     for attempt in range(ATTEMPTS):
         highwater(f"topic create table-{attempt} -p 1 --config segment.bytes={4 << 20}")
         highwater(f"produce table-{attempt} -K :", stdin=lines)
-    assert 0 < longest_ms(compact) <= TURN_MS_MAX
+    check(measure(compact))
