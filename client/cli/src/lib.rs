@@ -249,8 +249,8 @@ mod tests {
 
     #[test]
     fn every_command_speaks_json_that_the_schema_describes() {
-        let schema = include_str!("../../../docs/cli.schema.json");
-        let schema: serde_json::Value = serde_json::from_str(schema).expect("JSON");
+        let schema = std::fs::read_to_string("../../docs/cli.schema.json").unwrap();
+        let schema: serde_json::Value = serde_json::from_str(&schema).expect("JSON");
         let mut found = Vec::new();
         leaves(&Program::command(), "highwater", &mut found);
         for (path, command) in found {

@@ -108,11 +108,9 @@ fn denials_are_recognised_in_their_usual_forms() {
 
 #[test]
 fn only_what_the_compatibility_page_lists_is_called_unsupported() {
-    let readme = include_str!("../../../README.md");
-    let unsupported = plain(section(
-        include_str!("../../../docs/compatibility.md"),
-        "Not supported",
-    ));
+    let readme = &std::fs::read_to_string("../../README.md").unwrap();
+    let compatibility = std::fs::read_to_string("../../docs/compatibility.md").unwrap();
+    let unsupported = plain(section(&compatibility, "Not supported"));
     let limits = denied_features(section(readme, "Limits"), true);
     assert!(
         !limits.is_empty(),

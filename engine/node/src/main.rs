@@ -391,8 +391,8 @@ mod tests {
     fn options_that_our_texts_name_exist() {
         let mut options = BTreeSet::from(["help".to_string(), "version".to_string()]);
         options_of(&Cli::command(), &mut options);
-        // The README also names options of cargo and scripts/test.
-        options.extend(["full", "git", "locked"].map(String::from));
+        // The README also names options of cargo.
+        options.extend(["git", "locked"].map(String::from));
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut files = vec![root.join("README.md")];
         sources(&root.join("client/cli/src"), &mut files);

@@ -7,7 +7,6 @@ use crate::catalog::{ALL, Kind};
 
 const DASHBOARD: &str = include_str!("../../../deploy/monitoring/dashboard/highwater.json");
 const ALERTS: &str = include_str!("../../../deploy/monitoring/alerts/highwater.rules.yml");
-const RUNBOOKS: &str = include_str!("../../../docs/runbooks.md");
 
 /// Every name of a time series that is exported.
 fn series() -> BTreeSet<String> {
@@ -95,15 +94,16 @@ fn the_alerts_watch_only_metrics_that_are_exported() {
 
 #[test]
 fn every_alert_has_a_runbook() {
-    let behind = |text: &'static str, prefix| {
+    let runbooks = std::fs::read_to_string("../../docs/runbooks.md").unwrap();
+    let behind = |text: &str, prefix| {
         let lines = text.lines().map(str::trim);
         lines
-            .filter_map(|line| line.strip_prefix(prefix))
+            .filter_map(|line| line.strip_prefix(prefix).map(str::to_owned))
             .collect::<BTreeSet<_>>()
     };
-    assert_eq!(behind(ALERTS, "- alert: "), behind(RUNBOOKS, "### "));
+    assert_eq!(behind(ALERTS, "- alert: "), behind(&runbooks, "### "));
     let known = |name: &str| ALL.iter().any(|metric| metric.name == name);
-    for name in named(RUNBOOKS) {
+    for name in named(&runbooks) {
         assert!(known(name), "{name} in the runbooks");
     }
 }

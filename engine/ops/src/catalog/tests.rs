@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-const DOCUMENT: &str = include_str!("../../../../docs/metrics.md");
-
 #[test]
 fn every_metric_is_documented_and_nothing_else() {
-    let documented: BTreeSet<&str> = DOCUMENT
+    let document = std::fs::read_to_string("../../docs/metrics.md").unwrap();
+    let documented: BTreeSet<&str> = document
         .lines()
         .filter(|line| line.starts_with("| `highwater_"))
         .filter_map(|row| row.split('|').nth(1))

@@ -16,7 +16,6 @@ use crate::figures::{
 use crate::node::{MemoryPool, MirrorFigures, NodeFacts};
 
 const ALERTS: &str = include_str!("../../../../deploy/monitoring/alerts/highwater.rules.yml");
-const MANUAL: &str = include_str!("../../../../docs/health.md");
 const MINUTE_MS: u64 = 60_000;
 
 /// The figures of a node of one core, which is the controller.
@@ -338,9 +337,10 @@ fn every_alert_and_every_rule_has_a_case() {
 
 #[test]
 fn the_manual_lists_every_rule_with_its_severity() {
+    let manual = std::fs::read_to_string("../../docs/health.md").unwrap();
     for rule in rules() {
         let row = format!("| `{}` | {} |", rule.name, rule.severity.name());
-        assert!(MANUAL.contains(&row), "docs/health.md lacks {row}");
+        assert!(manual.contains(&row), "docs/health.md lacks {row}");
     }
 }
 
