@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kit import commands, machine
-from kit.binary import ROOT, target_dir
+from kit.binary import DIST_BUILD, ROOT, target_dir
 from kit.highwater import Highwater
 from kit.packages import require, run
 from packager import MACHINE, VERSION, c_library, notices
@@ -57,15 +57,16 @@ def static_obstacle() -> str | None:
 
 def compile_binary(libc):
     """Cargo shows its progress."""
-    command = ["cargo", "build", "--locked", "--profile=dist", "--package", "highwater-node"]
     environment, directory = dict(os.environ), target_dir()
     if libc == "musl":
         require(**{"musl-gcc": "musl-tools"})
         environment[f"CC_{STATIC_TARGET.replace('-', '_')}"] = "musl-gcc"
-        command, directory = [*command, "--target", STATIC_TARGET], directory / STATIC_TARGET
+        words = ["build", "--profile=dist", "--package=highwater-node", f"--target={STATIC_TARGET}"]
+        directory /= STATIC_TARGET
     else:
-        command += ["--package", "highwater-c"]
-    subprocess.run(command, cwd=ROOT, env=environment, check=True)
+        # The gate's command, so that the packages get the binary which the gate has tested.
+        words = DIST_BUILD.split()
+    subprocess.run(["cargo", *words, "--locked"], cwd=ROOT, env=environment, check=True)
     return directory / "dist" / "highwater"
 
 

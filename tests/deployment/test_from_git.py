@@ -27,7 +27,8 @@ def install(directory: Path) -> Path:
     words = shlex.split(command.replace("URL", ROOT.as_uri()), comments=True)
     commit = packages.run(["git", "rev-parse", "HEAD"], cwd=ROOT)[:7]
     os.environ.pop("CARGO_TARGET_DIR", None)
-    packages.run([*words, "--root", directory], cwd=directory)
+    # The other tests cover the optimised build, which would take much longer to compile again.
+    packages.run([*words, "--profile=quick", "--root", directory], cwd=directory)
     binary = directory / "bin" / "highwater"
     version = commands.output(binary, "--version")
     assert commit in version, f"--version prints {version!r}, without the commit {commit}"
