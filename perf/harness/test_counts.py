@@ -25,7 +25,7 @@ def test_short_counts():
     check_counts(SHORT_BASELINES, "quick", "--short")
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.needs(needs.VALGRIND, needs.DIST_BUILD)
 def test_instructions():
     check_counts(BASELINES, "dist")

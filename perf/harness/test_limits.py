@@ -122,7 +122,7 @@ def test_a_waiting_consumer_involves_only_the_owner(rig: Rig) -> None:
     at_most("beyond the produce, cores=64", added, reported_copies=0.05)
 
 
-@pytest.mark.full
+@pytest.mark.gate
 def test_instructions_of_a_small_produce(rig: Rig) -> None:
     if "not optimised" in commands.output(rig.binary, "--version"):
         pytest.skip("it needs an optimised build")

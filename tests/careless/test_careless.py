@@ -40,12 +40,12 @@ def cases(name):
     at = zlib.crc32(name.encode()) % len(VARIANTS)
     first, second, third, fourth = VARIANTS[at:] + VARIANTS[:at]
     if name == JAVA:
-        marks = [pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS)]
+        marks = [pytest.mark.gate, pytest.mark.needs(*needs.JAVA_TOOLS)]
         return [pytest.param(name, variant, marks=marks) for variant in (first, third)]
 
     full = [first, third, dataclasses.replace(second, scale=10),
             dataclasses.replace(fourth, scale=10, users=10)]
-    tiers = dict.fromkeys(full, pytest.mark.full)
+    tiers = dict.fromkeys(full, pytest.mark.gate)
     tiers |= dict.fromkeys(SHORT.get(name, [first]), pytest.mark.middle)
     return [pytest.param(name, variant, marks=tier) for variant, tier in tiers.items()]
 

@@ -13,7 +13,7 @@ SETTINGS = ["group_initial_rebalance_delay_ms=0"]
 # The parameters for `named`.
 BOTH = [
     "highwater",
-    pytest.param("kafka", marks=[pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS)]),
+    pytest.param("kafka", marks=[pytest.mark.gate, pytest.mark.needs(*needs.JAVA_TOOLS)]),
 ]
 
 

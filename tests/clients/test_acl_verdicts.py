@@ -9,7 +9,7 @@ from kit import apache_kafka
 from kit.binary import target_dir
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(needs.QUICK_BUILD, *needs.JAVA_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(needs.QUICK_BUILD, *needs.JAVA_TOOLS)]
 
 
 def test_acl_verdicts():

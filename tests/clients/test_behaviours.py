@@ -49,7 +49,7 @@ def cases(setup, client):
             continue
 
         is_in_ci = setup == "standalone" and client in IN_CI and name in behaviours.QUICK
-        tier = pytest.mark.middle if is_in_ci else pytest.mark.full
+        tier = pytest.mark.middle if is_in_ci else pytest.mark.gate
         yield pytest.param(setup, client, name, marks=[tier, *marks])
 
 

@@ -59,7 +59,7 @@ def test_a_record_costs_one_send_and_one_copy(args, prefix):
     assert counts["sleeps"] <= counts["records"] // 100, counts
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.needs(needs.CBINDGEN)
 def test_the_header_is_current():
     source = c_library.SOURCE.relative_to(ROOT)

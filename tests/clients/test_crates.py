@@ -9,7 +9,7 @@ from kit import commands, machine
 from kit.binary import ROOT, target_dir
 from packager import VERSION
 
-pytestmark = [pytest.mark.full, pytest.mark.computing, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.gate, pytest.mark.computing, pytest.mark.timeout(3600)]
 
 CRATES = [f"highwater-{name}" for name in
           ("base", "wire", "security", "tls", "gssapi", "http", "client")]

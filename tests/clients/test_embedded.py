@@ -18,7 +18,7 @@ from kit.binary import ROOT
 from kit.highwater import Dev
 from suite import needs
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 STARTS = 30
 LIMIT_S = 600

@@ -8,7 +8,7 @@ from kit.binary import ROOT
 from suite import needs
 
 pytestmark = [
-    pytest.mark.full, pytest.mark.needs(*needs.APPLICATIONS), pytest.mark.timeout(1800),
+    pytest.mark.gate, pytest.mark.needs(*needs.APPLICATIONS), pytest.mark.timeout(1800),
     # One at a time: a JVM with a fraction of a core cannot log in between two kills.
     pytest.mark.xdist_group("examples"),
 ]

@@ -21,7 +21,7 @@ from kit.mirrors import Mirror
 from suite import needs
 
 pytestmark = [
-    pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS), pytest.mark.xdist_group("mirrored"),
+    pytest.mark.gate, pytest.mark.needs(*needs.JAVA_TOOLS), pytest.mark.xdist_group("mirrored"),
 ]
 
 TOPIC, UNCOMPACTED = "gaps", "--config=cleanup.policy=delete"

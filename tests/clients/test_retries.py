@@ -15,7 +15,7 @@ pytestmark = pytest.mark.middle
 
 each_client = pytest.mark.parametrize("client", [
     pytest.param(client, marks=[
-        pytest.mark.middle if client in ("confluent", "java") else pytest.mark.full,
+        pytest.mark.middle if client in ("confluent", "java") else pytest.mark.gate,
         pytest.mark.needs(*NEEDS.get(client, ())),
     ])
     for client in CLIENTS

@@ -17,7 +17,7 @@ from kit.protocol import Error
 from kit.records import record_batch
 from kit.waiting import until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 PARTITIONS = 8
 LINES, LIMIT_S, SIDES = 3000, 60, ("leader", "follower")

@@ -19,7 +19,7 @@ from kit.procedures import metric, place_topic, recover, scrub, wait_until_whole
 from kit.records import with_right_crc
 from kit.waiting import until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 PARTITIONS, DIGITS = 3, 2000
 # Some segments of each partition are full within a second.

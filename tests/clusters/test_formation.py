@@ -17,7 +17,7 @@ from kit.highwater import Dev
 from kit.seeded import Node, SeededCluster
 from kit.waiting import until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 # Longer than empty seeds listen before they found a cluster.
 FOUNDING_S = 3.5

@@ -17,7 +17,7 @@ from kit.procedures import wait_until_whole
 from kit.waiting import until
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(needs.ROOT_USER)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(needs.ROOT_USER)]
 
 # Their snapshot takes more than 1 MiB, and so does not fit into the reserve.
 USERS = [f"user-{it}".ljust(400, "x") for it in range(3000)]

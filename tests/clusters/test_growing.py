@@ -126,7 +126,7 @@ def grow(cluster: SeededCluster, hosts: Hosts, producers: Any) -> None:
     assert after["moves_started"] == before, json.dumps(after)
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.needs(needs.ROOT_USER, needs.PRIVATE_NETWORK, needs.IP)
 @pytest.mark.needs(*needs.JAVA_TOOLS, JavaProducer())
 @pytest.mark.timeout(1800 + REST_S)

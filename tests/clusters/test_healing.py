@@ -12,7 +12,7 @@ from kit import machine
 from kit.waiting import until
 from suite import needs
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 DELAY_MS = 1000
 # Long enough for the delay, a survey and a move.

@@ -22,7 +22,7 @@ from timing.restarts import restart
 from clusters.seeded_topics import seeded
 from clusters.unequal_cluster import UnequalCluster
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 SMALL = (
     "first_segment_bytes=65536", "journal_bytes=1048576", "tail_cache_mb=16",

@@ -47,7 +47,7 @@ def test_any_rack_can_fail_although_the_seeds_share_one(args, directory):
         cluster.run("cluster", "can-stop", "--rack", "b", code=1)
 
 
-@pytest.mark.full
+@pytest.mark.gate
 def test_internal_topics_spread_while_the_balancer_is_off(args, directory):
     with seeded(args, directory, "aaabc", balancer_mode="off") as cluster:
         cluster.start(1, 2, 3)
@@ -63,7 +63,7 @@ def test_internal_topics_spread_while_the_balancer_is_off(args, directory):
         assert cluster.json("cluster", "status")["voters"][1:] == [4, 5]
 
 
-@pytest.mark.parametrize("balancer", ["on", pytest.param("off", marks=pytest.mark.full)])
+@pytest.mark.parametrize("balancer", ["on", pytest.param("off", marks=pytest.mark.gate)])
 def test_the_best_available_rack_leads(args, directory, balancer):
     def wait_for_leaders(topic, nodes):
         until(lambda: {it["leader"] for it in cluster.partitions(topic)} == nodes,

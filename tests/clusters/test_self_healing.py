@@ -19,7 +19,7 @@ from kit.waiting import until
 from clusters.node_losses import loss_of
 from suite import needs
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 MB = 1 << 20
 

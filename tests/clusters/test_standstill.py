@@ -21,7 +21,7 @@ from kit.protocol import Api
 from kit.refused_calls import refuse_pidfd_getfd
 from kit.waiting import until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 TOLD_S = 10
 

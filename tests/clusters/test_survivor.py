@@ -54,7 +54,7 @@ def test_the_last_node_of_three_is_asked(args: Namespace, directory: Path) -> No
         assert "unknown whether it hangs" in said(cluster, *ABORT, code=1)
 
 
-@pytest.mark.full
+@pytest.mark.gate
 def test_a_user_who_cannot_see_the_coordinators_aborts_nothing(
     args: Namespace, directory: Path
 ) -> None:

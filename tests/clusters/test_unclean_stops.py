@@ -13,7 +13,7 @@ from kit.cluster import Cluster
 from kit.procedures import command, metric, place_topic, wait_until_whole
 from kit.waiting import until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 TOPIC, METADATA = "orders", "__cluster_metadata"
 # Far longer than an election takes, and far shorter than the wait for absent voters.

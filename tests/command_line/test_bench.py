@@ -11,7 +11,7 @@ import pytest
 from clients import either_broker
 from kit import commands
 
-pytestmark = [pytest.mark.full, pytest.mark.xdist_group("bench")]
+pytestmark = [pytest.mark.gate, pytest.mark.xdist_group("bench")]
 
 LIMIT_S = 120
 RATE = 200

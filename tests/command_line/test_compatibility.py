@@ -7,7 +7,7 @@ import pytest
 from command_line.shell import on_a_node
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.SHELL_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.SHELL_TOOLS)]
 
 COMMIT = "highwater group reset-offsets {} --topic t --to-earliest --execute"
 READ = r"highwater consume {} -o :end -Z -f '%k=%s\n'"

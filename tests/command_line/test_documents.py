@@ -12,7 +12,7 @@ from kit.waiting import until
 from suite import needs
 from tiering.tiered_topics import settings, tiered
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.SHELL_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.SHELL_TOOLS)]
 
 # In this order, on three nodes; each is given --json.
 LINES = r"""

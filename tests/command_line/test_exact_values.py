@@ -60,7 +60,7 @@ def test_python_finds_the_values_equal(args, directory, kind):
     copy_and_compare(args, directory, kind, 10)
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.needs(*needs.JAVA_TOOLS, needs.Downloads("Avro and Protobuf for Java", "serializers"))
 def test_java_finds_the_values_equal(args, directory, kind):
     def download():

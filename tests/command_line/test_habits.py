@@ -11,7 +11,7 @@ from kit.checks import FAILURES
 from kit.highwater import Dev
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.SHELL_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.SHELL_TOOLS)]
 
 Habit = namedtuple("Habit", "line verb wanted")
 TABLE = Path(__file__).with_name("habits.tsv")

@@ -12,7 +12,7 @@ from command_line.shell import ended, on_a_node
 from kit.waiting import until
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.SHELL_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.SHELL_TOOLS)]
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 EVERYTHING = r"-o :end -f '%p %o %T %k %s{hex} %h\n'"

@@ -7,7 +7,7 @@ import pytest
 from command_line.shell import on_a_node
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.SHELL_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.SHELL_TOOLS)]
 
 APPLICATION = """\
 key.deserializer=org.apache.kafka.common.serialization.StringDeserializer

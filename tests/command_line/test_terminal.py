@@ -17,7 +17,7 @@ from command_line.shell import on_a_cluster, on_a_node
 from kit.waiting import until
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.SHELL_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.SHELL_TOOLS)]
 
 BASH = ("bash", "--norc", "--noediting")
 # A shell with a line editor, and how it learns completion.

@@ -25,7 +25,7 @@ from command_line.shell import on_a_cluster, on_a_node
 from kit import operations
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.SHELL_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.SHELL_TOOLS)]
 
 HISTORIES, HISTORIES_OF_A_CLUSTER, ROUNDS = 200, 20, 12
 LIMIT_S = 60

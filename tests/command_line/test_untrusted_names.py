@@ -13,7 +13,7 @@ from kit.checks import running
 from kit.waiting import until
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.SHELL_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.SHELL_TOOLS)]
 
 CONTROLS = "a\x1b]0;title\x07\x1b[2J\x9b\u202e\nforged"
 ESCAPED = r"a\x1b]0;title\x07\x1b[2J\u{9b}\u{202e}\nforged"

@@ -9,7 +9,7 @@ from kit.procedures import command
 from kit.waiting import until
 from mirrors.sites import PROMOTE, SETS, commit, committed, write
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(LAST)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(LAST)]
 
 
 @pytest.mark.parametrize("order", [("source",), ("target",), ("source", "target")], ids="-".join)

@@ -36,7 +36,7 @@ from tiering.tiered_history import History
 from timing.producers import Producer, during, librdkafka, waited_ms
 from timing.restarts import restart, roll
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 TOPIC, PARTITIONS = "orders", 18
 # Both releases have to agree on the core of each partition, on nodes of any size.

@@ -18,7 +18,7 @@ from compatibility.stored_clusters import (
 from kit import addresses
 from kit.procedures import command, wait_until_whole
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(LAST)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(LAST)]
 
 OLDER_VERSION = 5
 # Longer than an election, and the 5 s for which a new controller listens for older nodes.

@@ -10,7 +10,7 @@ from kit.cluster import Cluster
 from kit.metadata_snapshots import cause_snapshot, change_quotas
 from kit.procedures import command, wait_until_whole
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(LAST)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(LAST)]
 # A snapshot divides a topic after every 128 partitions.
 PARTITIONS, MOVED = 300, (127, 128, 299)
 METADATA_START = re.compile(r"topic_id=_{21}w .* log_start=(\d+)")

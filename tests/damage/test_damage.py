@@ -57,7 +57,7 @@ from damage.damage_kinds import KINDS
 from kit import machine
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.xdist_group("damage"), pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.gate, pytest.mark.xdist_group("damage"), pytest.mark.timeout(120)]
 
 SEEDS = range(1, int(os.environ.get("TEST_DAMAGE_SEEDS") or 1) + 1)
 BTRFS = pytest.mark.needs(needs.ROOT_USER, needs.Package("mkfs.btrfs", "btrfs-progs"))

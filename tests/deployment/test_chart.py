@@ -20,7 +20,7 @@ from suite import needs
 
 # Each cluster has a control plane of its own, so one worker takes them in turn.
 pytestmark = [
-    pytest.mark.full, pytest.mark.xdist_group("chart"),
+    pytest.mark.gate, pytest.mark.xdist_group("chart"),
     pytest.mark.needs(tools.KUBERNETES, *tools.HOSTS, *tools.IMAGE, needs.OPENSSL),
 ]
 

@@ -16,7 +16,7 @@ from packager import VERSION
 from suite import needs
 
 pytestmark = [
-    pytest.mark.full, pytest.mark.xdist_group("chart"),
+    pytest.mark.gate, pytest.mark.xdist_group("chart"),
     pytest.mark.needs(tools.KUBERNETES, *tools.HOSTS, *tools.IMAGE, needs.OPENSSL),
 ]
 on_each_version = pytest.mark.parametrize("distribution", [

@@ -12,7 +12,7 @@ from kit.binary import ROOT
 from kit.kubernetes import HELM
 from packager import CHART, VERSION
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(tools.KUBERNETES)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(tools.KUBERNETES)]
 
 NODE_PORTS = f"{SECURE},external.firstNodePort=30095"
 

@@ -31,7 +31,7 @@ from packager import COMPOSE, VERSION, archives, debian
 from packager.image import DATA_DIR, USER
 from packager.system_files import CA_BUNDLE
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 # The last node has the seccomp profile of a runtime, and the others have ours.
 LAST = 3

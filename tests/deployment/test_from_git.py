@@ -18,7 +18,7 @@ from kit.hosts import Hosts
 from kit.seeded import Node, SeededCluster
 from suite import needs
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 
 def install(directory: Path) -> Path:

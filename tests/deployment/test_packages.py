@@ -10,7 +10,7 @@ from kit.binary import ROOT
 from suite import needs
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.needs(needs.ROOT_USER, *tools.IMAGE, *tools.DEBIAN)
 def test_the_archive_the_debian_package_and_the_image_start(args, directory):
     # The command empties target/packages, which may hold a release.

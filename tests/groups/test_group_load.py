@@ -21,7 +21,7 @@ from kit.highwater import Highwater
 from kit.protocol import COORDINATOR_NOT_READY, Api, Error
 from kit.waiting import until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 GROUPS, MEMBERS = 100_000, 2_000
 TOPIC, PARTITIONS = "load", 4

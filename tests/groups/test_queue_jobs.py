@@ -215,7 +215,7 @@ def test_letters_are_written_after_a_restart_without_a_worker(args):
         until(lambda: records(broker, "dead"), "the letter arrives", 60, 0.2)
 
 
-@pytest.mark.full
+@pytest.mark.gate
 def test_letters_use_a_partition_that_has_a_leader(args, directory):
     with Cluster(args.binary, directory, sets=SETTINGS) as cluster:
         place_topic(cluster, "jobs", [1])

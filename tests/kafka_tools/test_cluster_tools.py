@@ -20,7 +20,7 @@ from kit.numbered_lines import NumberedLines
 from kit.procedures import FOURTH
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.JAVA_TOOLS)]
 
 PARTITIONS, LINES = 6, 3000
 EVERYONE = list(range(1, NODES + 1))

@@ -19,7 +19,7 @@ from kit import machine
 from kit.secure_clients import ClientCluster
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.JAVA_TOOLS)]
 
 SUITES = (
     *steps_topics.SUITES,

@@ -25,7 +25,7 @@ from kit.operations import get, samples, total
 from kit.waiting import until
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.JAVA_TOOLS)]
 
 LIBRDKAFKA = Path(__file__).resolve().parent / "librdkafka_reader.py"
 TOPIC = "orders"

@@ -94,7 +94,7 @@ def test_short_cell(args, plan):
     run(args, plan, 1, SHORT_MIXES_S)
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("plan", [cell(row, column) for row in rows() for column in row.scenarios])
 def test_cell(args, size, plan):

@@ -120,7 +120,7 @@ class Outages:
         self.require_progress()
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.timeout(3600)
 @pytest.mark.needs(*SHAPE.needs(), *Transactions.needs(["librdkafka"]))
 def test_each_rack_fails_and_two_nodes_die(args):
@@ -159,7 +159,7 @@ def test_each_rack_fails_and_two_nodes_die(args):
             print("summary:", load.check())
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.needs(*SHAPE.needs())
 def test_a_client_that_starts_in_a_cut_off_rack_finds_the_others(args):
     shape = replace(SHAPE, nodes=9, racks="aaabbbccc")

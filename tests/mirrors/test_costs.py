@@ -34,7 +34,7 @@ def test_live_partitions_are_served_beside_a_backlog(args):
         assert costs.fetches_until_served(sites, 100, 10) <= 2
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.needs(*needs.JAVA_TOOLS)
 def test_live_partitions_are_served_beside_a_backlog_in_kafka(args):
     with costs.far_kafka(args.binary) as sites:

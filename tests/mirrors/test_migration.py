@@ -23,7 +23,7 @@ from kit.waiting import until
 from mirrors.sites import SETS
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(*needs.JAVA_TOOLS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(*needs.JAVA_TOOLS)]
 
 MANUAL = re.findall(r"^ *highwater (mirror .*?)(?: +#.*)?$",
                     (ROOT / "docs" / "migration.md").read_text(), re.MULTILINE)

@@ -108,7 +108,7 @@ def test_waiting_dead_letters_are_a_fault(args):
         wait_until_cleared(node)
 
 
-@pytest.mark.full
+@pytest.mark.gate
 def test_a_mirror_without_its_source_is_a_fault(args):
     with running(args, sets=SETTINGS) as source, running(args, sets=SETTINGS) as node:
         command(source, "topic", "create", "orders", "-p", 1)
@@ -128,7 +128,7 @@ def test_a_mirror_without_its_source_is_a_fault(args):
         wait_until_cleared(node)
 
 
-@pytest.mark.full
+@pytest.mark.gate
 def test_a_topic_that_rejects_records_is_named(args, directory):
     with Cluster(args.binary, directory) as cluster:
         command(cluster, "topic", "create", "strict", "-p", 1, "--config=min.insync.replicas=3")
@@ -143,7 +143,7 @@ def test_a_topic_that_rejects_records_is_named(args, directory):
         wait_until_whole(cluster)
 
 
-@pytest.mark.full
+@pytest.mark.gate
 def test_a_hung_node_is_not_healthy(args, directory):
     # The others do not miss it yet.
     with Cluster(args.binary, directory, sets=["node_timeout_ms=30000"]) as cluster:

@@ -24,7 +24,7 @@ from kit.records import record_batch
 from kit.waiting import until
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(needs.PROMTOOL)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(needs.PROMTOOL)]
 
 ALERTS = ROOT / "deploy" / "monitoring" / "alerts"
 DOCUMENT = ROOT / "docs" / "metrics.md"

@@ -18,7 +18,7 @@ from kit.protocol import Api, Error
 from kit.records import record_batch
 from kit.waiting import until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 ROUNDS = 20
 # Requests after which a connection may move are 32: each partition has it for some moves' worth.

@@ -18,7 +18,7 @@ from kit.protocol import Api, Error
 from kit.records import batches, record_batch, whole_batches
 from kit.waiting import until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 # Records that must have been acknowledged before a topic is deleted again.
 RECORDS_OF_A_LIFE = 200

@@ -19,7 +19,7 @@ from kit.records import HEADER_BYTES, batches, record_batch
 from node import sync_calls
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(needs.Package("strace", "strace"), needs.RING)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(needs.Package("strace", "strace"), needs.RING)]
 
 TOPIC, TICKS = "orders", "ticks"
 PARTITIONS = 2

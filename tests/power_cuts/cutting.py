@@ -31,7 +31,7 @@ PACKAGES = {
 }
 # Each run keeps its disks in memory, so they take turns.
 MARKS = [
-    pytest.mark.full, pytest.mark.xdist_group("power-cuts"), pytest.mark.timeout(3600),
+    pytest.mark.gate, pytest.mark.xdist_group("power-cuts"), pytest.mark.timeout(3600),
     pytest.mark.needs(ROOT_USER, Package("/sbin/mkfs.ext4", "e2fsprogs")),
 ]
 

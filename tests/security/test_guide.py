@@ -18,7 +18,7 @@ from kit.guide_hosts import NODES, GuideHosts
 from kit.waiting import until
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(needs.OPENSSL)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(needs.OPENSSL)]
 
 PAGE = Path(__file__).parents[2] / "docs" / "security.md"
 # More than one interval of the reloading.

@@ -17,7 +17,7 @@ from kit.waiting import until
 from security.setup import outcome
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(needs.OPENSSL)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(needs.OPENSSL)]
 
 MODE = ("config", "set", "--all-brokers")
 PEER_FILES = {"cert": "peer.pem", "key": "peer.pem", "ca": "peer-ca.pem", "secret": "peer.secret"}

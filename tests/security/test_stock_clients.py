@@ -25,7 +25,7 @@ from .endpoint import metric
 from .setup import SETTINGS
 
 pytestmark = [
-    pytest.mark.full,
+    pytest.mark.gate,
     pytest.mark.needs(needs.KERBEROS, needs.NPM, needs.KCAT, needs.OPENSSL, *needs.JAVA),
 ]
 

@@ -75,7 +75,7 @@ def summary(recording: Recording) -> str:
     result = "FAILED" if failures(recording) else "passed"
     if plan.seconds < FLAT_FROM_S:
         result += " (too short to judge flatness)"
-    command = f"TEST_SOAK_SECONDS={plan.seconds} scripts/test --full --only churn"
+    command = f"TEST_SOAK_SECONDS={plan.seconds} scripts/test --gate --only churn"
     text = f"`{command}` with {plan.version}: {result}."
     if outcome:
         text += f"\n{outcome.acknowledged:,} records acknowledged, {outcome.aborted:,} aborted."

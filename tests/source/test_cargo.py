@@ -1,30 +1,25 @@
-"""The tests that are written in Rust."""
+"""The tests that are written in Rust. tests/manual runs those that read the manual."""
 
 import pytest
 
 from source.programs import IDLE, run
+from source.rust_tests import CRASHES, FLOOR, MANUAL, NEXTEST, SWEEPS
 from suite import needs
+from suite.fixtures import FIXED_SEED
 
 pytestmark = [pytest.mark.default, pytest.mark.needs(needs.NEXTEST, needs.QUICK_BUILD)]
-
-# Any other set of packages would have other features, and be built anew.
-NEXTEST = "cargo nextest run --cargo-profile quick --workspace -E"
-CRASHES = "test(/^crashes::/)"
-# Tests that run thousands of seeds, or whole simulated clusters.
-SWEEPS = "package(highwater-sim) | binary(world) | test(/^simulation::/)"
-# Its programs measure io_uring itself.
-FLOOR = "package(highwater-floor)"
 
 
 @pytest.mark.alone
 def test_rust():
-    run(NEXTEST, f"not ({FLOOR} | {CRASHES} | {SWEEPS})")
+    run(NEXTEST, f"not ({FLOOR} | {CRASHES} | {SWEEPS} | {MANUAL})")
 
 
 @pytest.mark.computing
-def test_store_crashes(size):
+def test_store_crashes(size, seed):
     losses = size("TEST_POWER_LOSSES", 500, 2000)
-    run(f"{IDLE} env TEST_POWER_LOSSES={losses} {NEXTEST}", CRASHES)
+    first = abs(seed - FIXED_SEED) * losses
+    run(f"{IDLE} env TEST_POWER_LOSSES={losses} TEST_FIRST_SEED={first} {NEXTEST}", CRASHES)
 
 
 @pytest.mark.needs(needs.RING)
@@ -42,9 +37,3 @@ def test_rust_sweeps():
 @pytest.mark.alone
 def test_reactor_epoll():
     run(f"scripts/without-io-uring {NEXTEST}", "package(highwater-reactor)")
-
-
-@pytest.mark.middle
-@pytest.mark.computing
-def test_rust_documentation():
-    run(f"{IDLE} cargo test --profile quick --workspace --doc --quiet")

@@ -1,4 +1,4 @@
-"""Every fuzz target, for TEST_FUZZ_SECONDS each."""
+"""Every fuzz target: on its stored inputs in the gate, and for TEST_FUZZ_SECONDS in a search."""
 
 import re
 
@@ -12,7 +12,14 @@ from suite import needs
 TARGETS = sorted({path.stem for path in ROOT.glob("fuzz/targets/*.rs")} - {"seeds"})
 
 
-@pytest.mark.full
+@pytest.mark.gate
+@pytest.mark.computing
+@pytest.mark.needs(needs.CXX)
+def test_stored_corpus():
+    run("fuzz/run --replay")
+
+
+@pytest.mark.search
 @pytest.mark.timeout(2 * 3600)
 @pytest.mark.needs(needs.CXX)
 @pytest.mark.parametrize("target", TARGETS)

@@ -38,7 +38,7 @@ def test_licences():
     run("cargo deny --log-level error check bans licenses sources")
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.computing
 @pytest.mark.needs(needs.SEMVER_CHECKS, needs.Commit(needs.LAST_RELEASE))
 def test_client_api():

@@ -8,6 +8,7 @@ from kit import commands
 from kit.binary import target_dir
 from source.programs import IDLE, run
 from suite import needs
+from suite.fixtures import FIXED_SEED
 
 pytestmark = pytest.mark.computing
 
@@ -33,13 +34,13 @@ def test_one_seed_of_every_profile():
 @pytest.mark.middle
 @pytest.mark.needs(needs.QUICK_BUILD)
 @pytest.mark.parametrize("profile", PROFILES)
-def test_simulation(size, profile):
-    last = size("TEST_SEEDS", 40, 150)
-    first = FIRST_SEED if last > FIRST_SEED else 1
-    run(IDLE, SIMULATOR, "--quiet", f"--seeds={first}..{last + 1}", f"--profile={profile}")
+def test_simulation(size, seed, profile):
+    count = size("TEST_SEEDS", 15, 150)
+    first = FIRST_SEED + abs(seed - FIXED_SEED) * count
+    run(IDLE, SIMULATOR, "--quiet", f"--seeds={first}..{first + count}", f"--profile={profile}")
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.needs(needs.Package("java", "default-jre-headless"))
 def test_model():
     run(f"{IDLE} scripts/model")

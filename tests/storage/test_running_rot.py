@@ -95,7 +95,7 @@ def check(broker: Highwater, data_dir: Path) -> None:
         assert closed <= 2 * is_read_before, f"{topic}: {closed} connections closed"
 
 
-@pytest.mark.full
+@pytest.mark.gate
 def test_no_corrupt_byte_is_served(args: Namespace) -> None:
     with (
         directory_on_disk() as data_dir,

@@ -12,7 +12,7 @@ from kit import commands, machine, operations
 from kit.checks import running
 from kit.waiting import until
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 LINES = [f"record {number}" for number in range(200)]
 

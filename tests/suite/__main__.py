@@ -6,16 +6,17 @@ A test that this machine cannot run is skipped, and the summary says why.
 Without an option it runs the default tier: most Rust tests, and short checks of real processes.
 
   --middle          the tier that CI adds: lints, simulations, stock clients and more faults
-  --full            all tiers, longer and with the build of the packages; some tests need root
+  --gate            all that a release has to pass, with the optimised build; it needs root
+  --search MINUTES  new seeds, long kill loops, fuzzing and mutants; no test starts after that time
   --quick           only the tests of the first two tiers that start no broker
   --only NAME,NAME  the folders, files or functions with these names, such as tiering or clippy
   --part K/N        every Nth of the selected tests, from the Kth on
-  --resume          leave out the tests that have passed with the same source and options
+  --resume          leave out the tests that have passed, unless a change since can affect them
   --list            print the tests with their tiers, and end
   --binary PATH     test this highwater instead of building one
   --no-install      skip the tests that lack a system package
   --no-skips        fail if this machine cannot run one of the tests
-  --seed N          repeat the random choices of a failed test
+  --seed N          repeat the random choices of a failed test; only --search picks a new seed
 
 All other options are pytest's: -k WORD selects by name, -n N sets the number of workers, -s shows
 the output, and --timeout 0 lifts the time limit. Paths, --only and -k select from all tiers.

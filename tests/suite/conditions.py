@@ -11,7 +11,7 @@ import pytest
 
 from suite import needs
 from suite.resuming import PASSED_EARLIER
-from suite.selection import plain_id
+from suite.selection import plain_id, uses_dist_build
 
 # The exit code by which a test in a process of its own says that it has been skipped.
 SKIPPED = 77
@@ -28,7 +28,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def needs_of(item: pytest.Item) -> list[needs.Need]:
     found = [need for marker in item.iter_markers("needs") for need in marker.args]
     if "args" in getattr(item, "fixturenames", ()) and not item.config.option.binary:
-        found.append(needs.DIST_BUILD if item.config.option.full else needs.QUICK_BUILD)
+        found.append(needs.DIST_BUILD if uses_dist_build(item.config.option) else needs.QUICK_BUILD)
     return list(dict.fromkeys(found))
 
 
@@ -50,6 +50,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.config.option.wrapped:
         return
     if why := obstacle(item):
+        if item.config.option.gate:
+            pytest.fail(f"the gate cannot leave this test out: {why}", pytrace=False)
         pytest.skip(why)
 
     wanted = needs_of(item)
@@ -67,7 +69,8 @@ def run_wrapped(item: pytest.Item, wrapper: list[str]) -> None:
     words = ["--wrapped", "--quiet", f"--seed={options.seed}"]
     # Files that root leaves in the cache would make the user's next run fail.
     words += ["-p", "no:cacheprovider", "-W", "ignore:Unknown config option"]
-    words += [f"--capture={options.capture}", *["--full"] * options.full]
+    words += [f"--capture={options.capture}", *["--gate"] * options.gate]
+    words += [f"--search={options.search}"] if options.search else []
     words += [f"--binary={options.binary}"] if options.binary else []
     words += [] if options.timeout is None else [f"--timeout={options.timeout}"]
 

@@ -9,5 +9,6 @@ PACKAGES = [path.parent.name for path in Path(__file__).parents[1].glob("*/__ini
 pytest.register_assert_rewrite(*(it for it in PACKAGES if it != "suite"), "harness", "packager")
 
 pytest_plugins = [
-    "suite.selection", "suite.resuming", "suite.conditions", "suite.fixtures", "suite.logs",
+    "suite.selection", "suite.resuming", "suite.conditions", "suite.order", "suite.search",
+    "suite.fixtures", "suite.logs", "suite.times",
 ]

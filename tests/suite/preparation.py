@@ -62,7 +62,9 @@ def main(words: list[str]) -> None:
     provide([needs.CC, *(need for item in runnable for need in conditions.needs_of(item))])
 
     # Most tests wait more than they compute. Workers cannot show their output.
-    workers = min(len(os.sched_getaffinity(0)) + 1, WORKERS_MAX, len(runnable))
+    workers = min(len(os.sched_getaffinity(0)) + 1, WORKERS_MAX)
+    workers += sum(bool(item.get_closest_marker("waiting")) for item in runnable)
+    workers = min(workers, len(runnable))
     if workers == 1 or plan.options.capture == "no":
         workers = 0
 

@@ -7,7 +7,10 @@ import pytest
 
 from suite.needs import ROOT_USER
 
-TIERS = ("default", "middle", "full")
+CI_TIERS = ("default", "middle")
+TIERS = (*CI_TIERS, "gate", "search")
+# The search also runs a test of another tier that takes one of these fixtures.
+SEARCHING_FIXTURES = {"size", "seed"}
 
 
 def part(text: str) -> tuple[int, int]:
@@ -18,15 +21,20 @@ def part(text: str) -> tuple[int, int]:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    for flag in ("--full", "--middle", "--quick", "--list"):
+    for flag in ("--gate", "--middle", "--quick", "--list"):
         parser.addoption(flag, action="store_true")
     parser.addoption("--only")
     parser.addoption("--part", type=part, default=(1, 1))
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if config.option.full + config.option.middle + config.option.quick > 1:
-        raise pytest.UsageError("--full, --middle and --quick exclude each other; give one")
+    options = config.option
+    if options.gate + bool(options.search) + options.middle + options.quick > 1:
+        raise pytest.UsageError("--gate, --search, --middle and --quick exclude each other")
+
+
+def uses_dist_build(options: argparse.Namespace) -> bool:
+    return bool(options.gate or options.search)
 
 
 def plain_id(node_id: str) -> str:
@@ -40,8 +48,9 @@ def tier_of(item: pytest.Item) -> str:
     tiers = [marker.name for marker in markers if marker.name in TIERS]
     if not tiers:
         raise pytest.UsageError(f"{item.nodeid} is in no tier; mark it with one of {TIERS}")
-    if tiers[-1] != "full" and any(ROOT_USER in need.args for need in item.iter_markers("needs")):
-        raise pytest.UsageError(f"{item.nodeid} needs root; mark it full, or use ROOT_ALREADY")
+    needs_root = any(ROOT_USER in need.args for need in item.iter_markers("needs"))
+    if needs_root and tiers[-1] in CI_TIERS:
+        raise pytest.UsageError(f"{item.nodeid} needs root; mark it gate, or use ROOT_ALREADY")
     return tiers[-1]
 
 
@@ -61,13 +70,18 @@ def named(items: list[pytest.Item], only: str) -> list[pytest.Item]:
 
 def is_in_selected_tier(item: pytest.Item) -> bool:
     options, tier = item.config.option, tier_of(item)
+    fixtures = set(getattr(item, "fixturenames", ()))
     if options.quick:
-        return tier != "full" and "args" not in getattr(item, "fixturenames", ())
+        return tier in CI_TIERS and "args" not in fixtures
     if options.middle:
         return tier == "middle"
+    if options.gate:
+        return tier != "search"
+    if options.search:
+        return tier == "search" or bool(fixtures & SEARCHING_FIXTURES)
 
     is_named = options.only or options.keyword or options.markexpr or options.file_or_dir
-    return bool(is_named or options.full or options.list) or tier == "default"
+    return bool(is_named or options.list) or tier == "default"
 
 
 @pytest.hookimpl(wrapper=True)

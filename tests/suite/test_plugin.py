@@ -1,6 +1,7 @@
 """Our plug-ins, in a pytest of their own on small made-up tests."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -25,7 +26,7 @@ def test_fails():
 
 def test_passes(): pass
 
-@pytest.mark.full
+@pytest.mark.gate
 def test_thread():
     thread = threading.Thread(target=lambda: 1 / 0)
     thread.start()
@@ -36,7 +37,7 @@ def test_lacks_a_package(): pass
 
 @pytest.mark.middle
 @pytest.mark.needs(needs.EPOLL)
-@pytest.mark.parametrize("flag", [1, pytest.param(0, marks=pytest.mark.full)])
+@pytest.mark.parametrize("flag", [1, pytest.param(0, marks=pytest.mark.gate)])
 def test_wrapped(flag):
     assert bool(needs.RING.obstacle(False)) == flag
 """
@@ -113,6 +114,81 @@ def test_only_a_pass_with_the_same_source_is_resumed(suite, directory):
 
     (directory / "new").touch()
     assert "1 failed, 1 passed" in suite("--resume", code=1)
+
+
+MORE_TESTS = """
+import pytest, time
+from pathlib import Path
+
+pytestmark = pytest.mark.default
+
+def test_plain(): pass
+
+def test_loop(size, seed):
+    print(f"length {size('TEST_LENGTH', 2, 50)} with seed {seed}.")
+
+@pytest.mark.search
+@pytest.mark.parametrize("number", range(3))
+def test_slow(number):
+    time.sleep(0.7)
+"""
+
+
+def test_a_change_reruns_only_the_tests_that_it_can_affect(suite, directory):
+    plain = "import pytest\n{}\n@pytest.mark.default\ndef test_it(): pass\n"
+    files = {
+        "tests/test_it.py": plain.format(""),
+        "tests/test_importing.py": plain.format("import test_it as other"),
+        "tests/test_reading.py": plain.format("from reader import PAGE"),
+        "tests/reader.py": 'PAGE = "guide.md"\n',
+        "guide.md": "",
+        "main.rs": "",
+    }
+    for name, text in files.items():
+        (directory / name).write_text(text)
+
+    def rerun_after_change_of(name):
+        with (directory / name).open("a") as file:
+            file.write("\n")
+        return set(re.findall(r"test_(\w+).py::test_it PASSED", suite("--resume", "-v", code=0)))
+
+    assert rerun_after_change_of("main.rs") == {"it", "importing", "reading"}
+    assert rerun_after_change_of("guide.md") == {"reading"}
+    assert rerun_after_change_of("tests/test_it.py") == {"it", "importing"}
+    assert rerun_after_change_of("tests/test_importing.py") == {"importing"}
+    assert rerun_after_change_of("main.rs") == {"it", "importing", "reading"}
+
+
+def test_the_gate_repeats_itself_and_prints_its_time_by_folder(suite, directory):
+    (directory / "tests/test_it.py").write_text(MORE_TESTS)
+    (directory / "tests/other").mkdir()
+    (directory / "tests/other/test_other.py").write_text(MORE_TESTS)
+
+    said = suite("--gate", "-s", code=0)
+    assert " 4 passed in" in said
+    assert "length 2 with seed 1." in said
+    assert re.search(r"min +2 tests  tests/other\n", said)
+
+
+def test_the_gate_fails_if_the_machine_cannot_run_a_test(suite):
+    assert "1 passed, 1 error" in suite("--gate", "--only=passes,lacks-a-package", code=1)
+
+
+def test_a_search_takes_new_seeds_and_long_sizes(suite, directory):
+    (directory / "tests/test_it.py").write_text(MORE_TESTS)
+    runs = [suite("--search=5", "-s", code=0) for _ in range(2)]
+
+    assert all(" 4 passed in" in said for said in runs)
+    first, second = (re.search(r"length 50 with seed (\d+)", said)[1] for said in runs)
+    assert first != second
+    assert f"--seed {first}" in runs[0]
+
+
+def test_a_search_starts_no_test_after_its_time(suite, directory):
+    (directory / "tests/test_it.py").write_text(MORE_TESTS)
+    said = suite("--search=0.01", "--only=slow", "--no-skips", code=1)
+    assert "the search had no time left" in said
+    assert "give minutes" in suite("--search=1h", code=4)
 
 
 def test_no_other_process_gets_a_leased_number():

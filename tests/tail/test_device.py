@@ -17,7 +17,7 @@ from tail.producers import producing
 from tail.slow_device import EAGER_EXT4, logs_file_times, slow_volume
 
 pytestmark = [
-    pytest.mark.full, pytest.mark.alone,
+    pytest.mark.gate, pytest.mark.alone,
     pytest.mark.needs(needs.ROOT_USER, needs.OWN_PROCESS, needs.RING),
     pytest.mark.needs(needs.Package("/sbin/mkfs.ext4", "e2fsprogs")),
     pytest.mark.needs(needs.Package("/sbin/mkfs.xfs", "xfsprogs")),

@@ -19,7 +19,7 @@ from matrix.stage import PRIORITY, Shape, Stage
 from tail.producers import producing
 
 SHAPE = Shape(has_network=True)
-pytestmark = [pytest.mark.full, pytest.mark.alone, pytest.mark.needs(*SHAPE.needs())]
+pytestmark = [pytest.mark.gate, pytest.mark.alone, pytest.mark.needs(*SHAPE.needs())]
 
 LEADER, FOLLOWERS = 1, NODES - 1
 # Together about twice the window of a link.

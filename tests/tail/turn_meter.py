@@ -25,7 +25,7 @@ from kit.cluster import Place, loopback_places
 from kit.highwater import Highwater
 from suite import needs
 
-MARKS = [pytest.mark.full, pytest.mark.needs(needs.CC)]
+MARKS = [pytest.mark.gate, pytest.mark.needs(needs.CC)]
 ATTEMPTS = 5
 # `perf/turns` names a file here, which gets the CPU time of each attempt's longest turn.
 TIMES_FILE = os.environ.get("TURN_TIMES")

@@ -24,7 +24,7 @@ from kit.waiting import until
 from tiering.tiered_history import EVENTS, RECORDS, STATES, TOPICS, History, Served, wait_for_tier
 from tiering.tiered_topics import TIERED, read, tier
 
-pytestmark = pytest.mark.full
+pytestmark = pytest.mark.gate
 
 # Within the first batch of a segment, after its header.
 FIRST_RECORD_AT = 4096 + 64

@@ -14,7 +14,7 @@ from security.setup import SETTINGS
 from tiering.tiered_topics import BEGAN_MS, TIERED, read, wait_for
 from suite import needs
 
-pytestmark = [pytest.mark.full, pytest.mark.needs(needs.ROOT_USER, *needs.SEAWEEDFS)]
+pytestmark = [pytest.mark.gate, pytest.mark.needs(needs.ROOT_USER, *needs.SEAWEEDFS)]
 
 # Each batch fills an object, so the larger topic has several levels of pages more.
 BATCHES = {"small": 40, "large": 400}

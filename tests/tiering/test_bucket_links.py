@@ -244,7 +244,7 @@ def test_a_virtual_host_is_reached_through_a_proxy_with_a_login(args, path):
     assert proxy.seen == {(f"tier.{host}", "Basic " + base64.b64encode(b"node:hidden").decode())}
 
 
-@pytest.mark.full
+@pytest.mark.gate
 def test_an_upload_may_take_minutes(args, path):
     batches = 60
     with mock_store(path) as store, serving(args, path, store, "tier_object_bytes=8MiB") as broker:
@@ -261,7 +261,7 @@ def test_an_upload_may_take_minutes(args, path):
         assert store.received_bytes < 1.01 * batches * 500_000
 
 
-@pytest.mark.full
+@pytest.mark.gate
 def test_failing_partitions_take_turns_and_recover_together(args, path):
     partitions = 200
     with mock_store(path) as store, serving(args, path, store) as broker:

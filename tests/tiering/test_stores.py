@@ -22,7 +22,7 @@ WRITERS_KEYS = ("tier_kms_key", "tier_storage_class")
 
 
 def real(name, start, wanted):
-    marks = [pytest.mark.full, pytest.mark.needs(needs.ROOT_USER, *wanted)]
+    marks = [pytest.mark.gate, pytest.mark.needs(needs.ROOT_USER, *wanted)]
     return pytest.param(start, id=name, marks=marks)
 
 
@@ -102,7 +102,7 @@ def test_life_of_a_topic(args, path, start):
         assert "honors conditional writes" in " ".join(found.stdout.split()), found
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.needs(needs.ROOT_USER, *needs.MINIO)
 def test_records_are_locked_encrypted_and_in_their_class(args, path):
     with stores.minio(path, is_regulated=True) as store:
@@ -116,7 +116,7 @@ def test_records_are_locked_encrypted_and_in_their_class(args, path):
     assert headers["x-amz-storage-class"] == ["REDUCED_REDUNDANCY"]
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.needs(needs.ROOT_USER, *needs.SEAWEEDFS)
 def test_an_upload_without_its_body_leaves_no_empty_head(args, path):
     with bucket.seaweedfs(path) as store:

@@ -262,7 +262,7 @@ def scenario(args: Any, directory: Path, store: Store, rounds: int) -> None:
           f"{costs['failures_total']:.0f} repeated attempts)")
 
 
-@pytest.mark.full
+@pytest.mark.gate
 @pytest.mark.timeout(3600)
 @pytest.mark.needs(needs.ROOT_USER, *needs.SEAWEEDFS)
 def test_tiering_disasters(args: Any, size: Any, directory: Path) -> None:

@@ -11,6 +11,8 @@ use life::Life;
 
 /// Power losses simulated by default; the variable asks for more.
 const POWER_LOSSES: &str = "TEST_POWER_LOSSES";
+/// The first seed of those power losses, 0 by default.
+const FIRST_SEED: &str = "TEST_FIRST_SEED";
 /// Crashes that each seed goes through.
 const LIVES: u64 = 6;
 
@@ -41,11 +43,11 @@ fn a_shredded_sector_costs_the_block_that_was_written_again_and_no_more() {
 
 #[test]
 fn crash_after_crash_loses_nothing_acknowledged() {
-    let losses: u64 = std::env::var(POWER_LOSSES)
-        .ok()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(480);
-    for seed in 0..losses.div_ceil(LIVES) {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
+    let losses: u64 = number(POWER_LOSSES).unwrap_or(480);
+    let first = number(FIRST_SEED).unwrap_or(0);
+
+    for seed in first..first + losses.div_ceil(LIVES) {
         let mut life = Life::new(seed);
         for _ in 0..LIVES {
             life.live();
