@@ -5,7 +5,7 @@ under a memory limit that the kernel enforces: a cgroup where the test may creat
 RLIMIT_DATA. It has to stay healthy and within its stated budget, and to name the holder.
 Throughout, another user produces, consumes, and starts groups, producers and transactions.
 
-The middle tier has each scenario but Java's, most in one variant. The full tier has each on one and
+The middle tier has each scenario but Java's, most in one variant. The gate has each on one and
 eight shards, with and without TLS, and with ten times the clients, of one user and of ten.
 TEST_RLIMIT=1 creates no cgroup.
 """
