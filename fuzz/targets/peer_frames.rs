@@ -4,8 +4,8 @@
 #![no_main]
 
 use highwater_base::{Epoch, Offset, PartitionIndex, TopicId};
-use highwater_peer::{Entry, Frame, HEADER_BYTES, Lane};
 use highwater_consensus::{Lead, Message};
+use highwater_peer::{Entry, Frame, HEADER_BYTES, Lane};
 use libfuzzer_sys::fuzz_target;
 
 fn lead() -> Vec<u8> {
@@ -25,7 +25,10 @@ fn lead() -> Vec<u8> {
 }
 
 fn read(lane: &mut Lane, frame: &[u8]) {
-    assert!(lane.sole_batches(frame, frame.len()).is_none_or(|it| it.1 <= frame.len()));
+    assert!(
+        lane.sole_batches(frame, frame.len())
+            .is_none_or(|it| it.1 <= frame.len())
+    );
     let Ok(mut entries) = lane.decode(frame) else {
         return;
     };

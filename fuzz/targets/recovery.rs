@@ -65,8 +65,16 @@ fn damage(disk: &mut SimDisk, input: &mut Input<'_>) {
                 1 => bytes.truncate(near),
                 2 => bytes.extend(std::iter::repeat_n(value, at)),
                 3 => bytes[near..].fill(0),
-                4 => bytes.iter_mut().skip(block).take(512).for_each(|byte| *byte = 0),
-                5 => bytes.iter_mut().skip(near).take(4).for_each(|byte| *byte = 0xff),
+                4 => bytes
+                    .iter_mut()
+                    .skip(block)
+                    .take(512)
+                    .for_each(|byte| *byte = 0),
+                5 => bytes
+                    .iter_mut()
+                    .skip(near)
+                    .take(4)
+                    .for_each(|byte| *byte = 0xff),
                 _ => {
                     if let Some(byte) = bytes.get_mut(near) {
                         *byte ^= value.max(1);

@@ -13,10 +13,10 @@ use std::path::Path;
 
 use highwater_base::record_batch::patch_offset_and_epoch;
 use highwater_base::{DiskId, Epoch, NodeId, Offset, PartitionIndex, Position, TopicId};
+use highwater_consensus::{Ballot, Fenced, Incarnation};
 use highwater_membership::{Fence, Order, Registration, Report};
 use highwater_meta::record::{MetadataRecord, encode_batch};
 use highwater_peer::{Frame, HEADER_BYTES};
-use highwater_consensus::{Ballot, Fenced, Incarnation};
 use highwater_wire::ApiKey;
 use highwater_wire::compression::Codec;
 use highwater_wire::header::{encode_request_header, encode_response_header};

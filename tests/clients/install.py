@@ -26,9 +26,9 @@ from kit.packages import CACHE, apt_install, digest_of, run, say, stamped
 
 HERE = Path(__file__).resolve().parent
 # What java/pom.xml compiles for; some distributions' default is older.
-JAVA_RELEASE = 17
-# What kafkajs's program is written for; Debian 12 and Ubuntu 24.04 ship it.
-NODE_RELEASE = 18
+JAVA_RELEASE = 25
+# What kafkajs's program is written for.
+NODE_RELEASE = 26
 
 # The directory of a Go client's program, the file that pins its modules, and flags of its own. A
 # go.mod has one version of a module, so an older release of a client has a file beside it.
@@ -185,7 +185,7 @@ def kafkajs():
         for file in files:
             shutil.copy(file, NODE_MODULES.parent)
         # The zstd binding asks for an older C++ than the headers of today's Node are written in.
-        words = ["env", "CXXFLAGS=-std=gnu++17", "npm", "ci", "--no-audit", "--no-fund"]
+        words = ["env", "CXXFLAGS=-std=gnu++23", "npm", "ci", "--no-audit", "--no-fund"]
         run(words, cwd=NODE_MODULES.parent)
 
     stamped("kafkajs", digest_of(found, *(path.read_text() for path in files)), build)

@@ -39,7 +39,7 @@ class Environment:
 
     def _build(self):
         packages.say(f"{' '.join(self.requirements)} into {self.directory}")
-        install = [*create(self.directory), "install", "--quiet", "--only-binary=:all:"]
+        install = [*create(self.directory), "install", "--quiet", "--prefer-binary"]
         packages.run([*install, *self.requirements])
 
     def load(self, module: str) -> ModuleType:
@@ -60,20 +60,21 @@ TESTS = Environment(
     "tests", "tests",
     "pytest==9.2.0", "pytest-xdist==3.9.0", "pytest-timeout==2.4.0",
     # With its serializers, and protoc.
-    "confluent-kafka[avro,json,protobuf]==2.16.1", "grpcio-tools==1.86.1",
+    "confluent-kafka[avro,json,protobuf]==2.16.2", "grpcio-tools==1.86.1",
     # These two clients are Python alone; the codecs they use are packages of their own.
-    "kafka-python==3.0.12", "aiokafka==0.14.0",
-    "cramjam==2.14.0", "lz4==4.4.5", "python-snappy==0.7.3", "zstandard==0.25.0",
+    "kafka-python==3.0.13", "aiokafka==0.15.0",
+    # lz4 has no wheel for Python 3.15 yet, so .python-version selects 3.14.
+    "cramjam==2.15.1", "lz4==4.4.5", "python-snappy==0.7.3", "zstandard==0.26.0",
     # A terminal emulator, a validator of JSON, and a reader of Compose files and Helm values.
-    "pyte==0.8.2", "jsonschema==4.26.0", "PyYAML==6.0.3",
+    "pyte==0.8.2", "jsonschema==4.26.0", "PyYAML==6.0.5",
 )
 # Drives the system's Chromium through the web console.
 BROWSER = Environment("browser", "browser", "playwright==1.66.1")
 # The schema of Compose files.
 COMPOSE = Environment("compose", "compose", "check-jsonschema==0.40.0")
-# For the plots of perf/; 3.10 is the last that runs on Python 3.10.
-PLOTS = Environment("plots", "plots", "matplotlib==3.10.8")
+# For the plots of perf/.
+PLOTS = Environment("plots", "plots", "matplotlib==3.11.2")
 # What `scripts/python-checks` lints with.
-RUFF = Environment("ruff", "ruff", "ruff==0.17.7")
+RUFF = Environment("ruff", "ruff", "ruff==0.17.8")
 # What it checks types with.
 MYPY = Environment("mypy", "mypy", "mypy==2.5.0")

@@ -40,8 +40,7 @@ class Member:
         try:
             await self.rebalance()
             while not self.leaving.is_set():
-                # Python 3.10 has a TimeoutError of asyncio's own.
-                with contextlib.suppress(asyncio.TimeoutError):
+                with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(self.leaving.wait(), HEARTBEAT_S)
                     break
                 await self.beat()

@@ -24,7 +24,6 @@ use crate::worker::connect;
 const DELIVERED_SHARE_MIN: f64 = 0.99;
 
 /// Runs a command to its end. Prints its own errors.
-#[must_use]
 pub fn run(command: BenchCommand) -> ExitCode {
     let command = match command {
         BenchCommand::Load(it) => it,

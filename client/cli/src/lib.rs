@@ -128,7 +128,6 @@ pub enum ClientCommand {
 }
 
 /// Runs a command to its end. Prints its own errors.
-#[must_use]
 pub fn run(command: ClientCommand) -> ExitCode {
     end(on_tokio::block_on(async {
         match command {
@@ -151,13 +150,11 @@ pub fn run(command: ClientCommand) -> ExitCode {
 }
 
 /// Runs a command about the cluster; those about its files stand beside them.
-#[must_use]
 pub fn run_cluster(command: ClusterCommand) -> ExitCode {
     end(on_tokio::block_on(cluster::run(command)))
 }
 
 /// Runs `log scrub`, which stands among the commands about files.
-#[must_use]
 pub fn run_scrub(arguments: &ScrubArguments) -> ExitCode {
     end(on_tokio::block_on(scrub::run(arguments)))
 }

@@ -68,18 +68,14 @@ const FNV_PRIME: u32 = 0x0100_0193;
 #[must_use]
 pub fn murmur2(bytes: &[u8]) -> i32 {
     let mut hash = SEED ^ bytes.len() as u32;
-    let mut words = bytes.chunks_exact(4);
-    for word in &mut words {
-        let mut mixed = word
-            .iter()
-            .rev()
-            .fold(0u32, |bits, byte| bits << 8 | u32::from(*byte));
+    let (words, rest) = bytes.as_chunks();
+    for word in words {
+        let mut mixed = u32::from_le_bytes(*word);
         mixed = mixed.wrapping_mul(MULTIPLIER);
         mixed ^= mixed >> SHIFT;
         mixed = mixed.wrapping_mul(MULTIPLIER);
         hash = hash.wrapping_mul(MULTIPLIER) ^ mixed;
     }
-    let rest = words.remainder();
     if !rest.is_empty() {
         hash ^= rest
             .iter()

@@ -34,7 +34,7 @@ pub(crate) struct Shift {
 }
 
 /// The replicas of a partition, without an allocation for the usual replication factors.
-pub(crate) type Replicas<T> = SmallVec<[T; 5]>;
+pub(crate) type Replicas<T> = SmallVec<T, 5>;
 
 /// The loss of a node drops the draft, during the failover. So a row has nothing to free.
 pub(crate) struct Row {
@@ -93,7 +93,7 @@ impl Draft {
             let racks = leader_racks.remove(&name).unwrap_or_default();
             draft.leader_racks.push(racks);
             for mut original in partitions {
-                let former = Replicas::from_slice(&std::mem::take(&mut original.replicas));
+                let former = Replicas::from(std::mem::take(&mut original.replicas).as_slice());
                 let nodes = former.iter().map(|id| draft.number_of(*id)).collect();
                 draft.rows.push(Row {
                     topic,

@@ -124,7 +124,7 @@ impl Admission {
 impl Message {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let body = postcard::to_allocvec(self).expect("a message is data");
+        let body = postcard::to_vec(self).expect("a message is data");
         [&[LAYOUT][..], &crc32c(&body).to_le_bytes(), &body].concat()
     }
 

@@ -242,7 +242,7 @@ async fn follow_starts<R: Runtime>(sites: &Sites<R>, cursors: &[Shared], is_full
         }
         let mut cursor = by_place[&at].borrow_mut();
         cursor.progress.history = history;
-        cursor.judged_starts = Some(due[&at]).filter(|_| history != History::Purging);
+        cursor.judged_starts = (history != History::Purging).then_some(due[&at]);
     })
     .await;
 }

@@ -90,8 +90,7 @@ impl Switch {
             all.topics.iter().filter(is_chosen),
             |checkpoint, progress| {
                 let has_begun = checkpoint.agreed_end > 0 || checkpoint.current_ms > 0;
-                let agreed =
-                    Some(checkpoint.agreed_end).filter(|_| agrees(checkpoint) && has_begun);
+                let agreed = (agrees(checkpoint) && has_begun).then_some(checkpoint.agreed_end);
                 (agreed.or(progress.end), progress.complete_ms)
             },
         );

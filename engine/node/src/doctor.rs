@@ -422,7 +422,6 @@ fn check_clock() -> Check {
 }
 
 /// Runs all checks and prints them. Fails when one is a problem.
-#[must_use]
 pub fn run(args: &DoctorArgs) -> ExitCode {
     // The check of security reports an invalid configuration.
     let config = crate::configuration::load(args.config.as_deref(), &[])

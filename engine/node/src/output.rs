@@ -8,7 +8,6 @@ use std::process::ExitCode;
 use highwater_cli::printable;
 
 /// Prints text on standard output. A reader that has seen enough (`| head`) is not an error.
-#[must_use]
 pub fn print(text: &str) -> ExitCode {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {

@@ -20,7 +20,6 @@ const COUNT_HOLDS_MS: u64 = 10_000;
 const LEVELS_MAX: usize = 4;
 
 /// Counts below a data directory.
-#[must_use]
 pub fn quarantine_source(data_dir: PathBuf) -> QuarantineSource {
     let counted: Mutex<Option<(u64, Vec<QuarantineFigures>)>> = Mutex::new(None);
     Box::new(move || {

@@ -566,7 +566,8 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
         }
         Profile::Reconfiguration | Profile::Clocks => (15, &[PausedFollowers, ResetReplica]),
     };
-    Some(pick(prng, situations)).filter(|_| prng.chance(percent, 100))
+    let situation = pick(prng, situations);
+    prng.chance(percent, 100).then_some(situation)
 }
 
 /// The clients beside the first producer.

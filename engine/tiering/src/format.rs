@@ -31,8 +31,8 @@ pub fn seal(value: &impl Serialize) -> Vec<u8> {
 
 /// Magic, format, the value in postcard's encoding, and the CRC32C of those.
 pub fn seal_as(format: u8, value: &impl Serialize) -> Vec<u8> {
-    let mut bytes =
-        postcard::to_extend(value, [MAGIC, &[format]].concat()).expect("a vector grows");
+    let mut bytes = [MAGIC, &[format]].concat();
+    postcard::to_extend(value, &mut bytes).expect("a vector grows");
     bytes.extend(crc32c(&bytes).to_le_bytes());
     bytes
 }

@@ -149,7 +149,7 @@ fn voters(prng: &mut Prng) -> VoterSet {
     let version = set_version(prng);
     let voter = |node: i32| Voter {
         node: NodeId(node),
-        disk: Some(DiskId([1 + node as u8; 16])).filter(|_| node % 2 == 0),
+        disk: (node % 2 == 0).then_some(DiskId([1 + node as u8; 16])),
         address: ([10, 0, 0, node as u8], 9093).into(),
     };
     let voters = (0..=prng.below(4) as i32).map(voter).collect();

@@ -84,7 +84,7 @@ fn is_written(path: &Path, from: u64, len: u64) -> bool {
     );
     let count = (map[2] >> 32) as usize;
     let mut covered = from;
-    for extent in map[4..4 + count * 7].chunks_exact(7) {
+    for extent in map[4..4 + count * 7].as_chunks::<7>().0 {
         let (start, length, flags) = (extent[0], extent[2], extent[5] as u32);
         if start > covered || flags & (UNKNOWN | DELAYED | UNWRITTEN) != 0 {
             return false;

@@ -1,7 +1,7 @@
 // In place of go.mod for sarama in its release 1.45: go build -modfile=sarama-1.45.mod ./sarama
 module highwater/interop
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/IBM/sarama v1.45.0

@@ -174,7 +174,7 @@ fn serve_one(
             _ if api == ApiKey::ApiVersions as i16 => Reaction::Answer(versions(apis)),
             Some(version) if api == ApiKey::Metadata as i16 => {
                 let one_less = |left: usize| left.checked_sub(1);
-                let is_late = late.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
+                let is_late = late.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
                 let unknown = is_late.is_ok().then_some(unknown);
                 Reaction::Answer(metadata(*version, port, unknown, names_topics(&frame)))
             }

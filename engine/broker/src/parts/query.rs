@@ -500,7 +500,7 @@ fn epoch_end(core: &Core, log: LogId, epoch: i32) -> QueryResult {
     });
     match known.and_then(|wanted| {
         crate::core::reader::epoch_end(core, log, wanted)
-            .or(Some((wanted, oldest?)).filter(|_| !mutant("K18")))
+            .or((!mutant("K18")).then_some((wanted, oldest?)))
     }) {
         Some((found, end)) => QueryResult::EpochEnd {
             epoch: found.as_leader_epoch(),

@@ -333,7 +333,7 @@ impl Schedule {
             }
             Finding::Nothing => Standing::Waiting,
             Finding::Reading => {
-                fetch.reading = Some(partition).filter(|_| !mutant("Q15"));
+                fetch.reading = (!mutant("Q15")).then_some(partition);
                 fetch.patience_ns.get_or_insert(now.plus_ms(PATIENCE_MS));
                 Standing::Waiting
             }

@@ -158,7 +158,6 @@ enum LogToolError {
 }
 
 /// Runs a command to its end. Prints its own errors.
-#[must_use]
 pub fn run(command: &LogCommand) -> ExitCode {
     let done = |()| ExitCode::SUCCESS;
     match command {

@@ -51,7 +51,11 @@ impl Times {
     pub fn decode(bytes: &[u8]) -> Option<Times> {
         let payload = unframe(MAGIC, bytes)?;
         let number = |entry: &[u8], at| i64::from_le_bytes(take(entry, at));
-        let entries = payload.chunks_exact(ENTRY_BYTES).take(ENTRIES_MAX);
+        let entries = payload
+            .as_chunks::<ENTRY_BYTES>()
+            .0
+            .iter()
+            .take(ENTRIES_MAX);
         let times = Times(
             entries
                 .map(|it| (Offset(number(it, 0)), number(it, 8)))

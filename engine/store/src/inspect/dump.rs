@@ -162,7 +162,7 @@ pub struct SuperblockCopy {
 pub fn read_superblock(boot: &dyn BootDisk, path: &str) -> Result<Vec<SuperblockCopy>, DiskError> {
     let mut bytes = vec![0u8; superblock::COPIES * BLOCK_BYTES];
     let got = boot.read(path, 0, &mut bytes)?;
-    let copies = bytes[..got].chunks_exact(BLOCK_BYTES).enumerate();
+    let copies = bytes[..got].as_chunks::<BLOCK_BYTES>().0.iter().enumerate();
     let copies = copies.map(|(at, block)| SuperblockCopy {
         position: (at * BLOCK_BYTES) as u64,
         bytes: block.to_vec(),

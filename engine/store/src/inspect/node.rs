@@ -82,7 +82,7 @@ fn superblock(boot: &dyn BootDisk, host: &mut dyn VerifyHost) -> Option<Superblo
     let opened = Superblock::open(boot);
     if let Ok(got) = boot.read(path, 0, &mut bytes) {
         let newest = opened.as_ref().map_or(0, |it| it.sequence);
-        for (at, block) in bytes.chunks_exact(BLOCK_BYTES).enumerate() {
+        for (at, block) in bytes.as_chunks::<BLOCK_BYTES>().0.iter().enumerate() {
             let position = (at * BLOCK_BYTES) as u64;
             let finding = match superblock::decode(block) {
                 _ if position as usize >= got => Some("the file ends before it".to_string()),

@@ -328,7 +328,12 @@ impl Generation {
                     Err(DiskError::NotFound) => 0,
                     Err(error) => return Err(LedgerError { path, error }),
                 };
-                for (at, block) in bytes[..read].chunks_exact(BLOCK_BYTES).enumerate() {
+                for (at, block) in bytes[..read]
+                    .as_chunks::<BLOCK_BYTES>()
+                    .0
+                    .iter()
+                    .enumerate()
+                {
                     let written = !is_zero(block);
                     anything |= written;
                     match decode_block(block) {

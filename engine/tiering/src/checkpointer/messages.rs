@@ -154,7 +154,9 @@ impl Envelope {
     }
 
     pub fn encode(&self, prefix: &[u8]) -> Vec<u8> {
-        postcard::to_extend(self, prefix.to_vec()).expect("a vector grows")
+        let mut bytes = prefix.to_vec();
+        postcard::to_extend(self, &mut bytes).expect("a vector grows");
+        bytes
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Envelope, Flaw> {

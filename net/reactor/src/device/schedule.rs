@@ -113,7 +113,7 @@ impl Schedule {
         };
         let is_admitted = self
             .in_flight
-            .fetch_update(Relaxed, Relaxed, |it| fits(it).then_some(it + bytes))
+            .try_update(Relaxed, Relaxed, |it| fits(it).then_some(it + bytes))
             .is_ok();
         if is_admitted {
             let _ = self

@@ -56,7 +56,6 @@ pub trait Runtime: Copy + std::fmt::Debug + 'static {
     fn sleep(duration: Duration) -> impl Future<Output = ()>;
 
     /// [`Runtime::sleep`] with a resolution of microseconds, where the runtime has that.
-    #[must_use]
     fn sleep_precisely(duration: Duration) -> impl Future<Output = ()> {
         Self::sleep(duration)
     }

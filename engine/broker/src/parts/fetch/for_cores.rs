@@ -97,7 +97,7 @@ fn lend(core: &Core, piece: ReadPiece) -> ForeignPiece {
             offset,
             len,
             readable_end,
-            head: Some(expected).filter(|_| !mutant("B36")),
+            head: (!mutant("B36")).then_some(expected),
         },
     }
 }

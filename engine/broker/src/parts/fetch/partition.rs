@@ -248,7 +248,7 @@ pub(super) fn sent(piece: ReadPiece) -> SendPiece {
             offset,
             len,
             readable_end,
-            head: Some(expected).filter(|_| !mutant("B35")),
+            head: (!mutant("B35")).then_some(expected),
         },
     }
 }

@@ -19,7 +19,7 @@ pub(super) struct Thread<'a> {
 }
 
 /// For each task, the threads that have it. Most tasks have at most one standby.
-type Holders = Vec<SmallVec<[(usize, Role); 2]>>;
+type Holders = Vec<SmallVec<(usize, Role), 2>>;
 
 struct TaskPlan<'a> {
     threads: &'a [Thread<'a>],
