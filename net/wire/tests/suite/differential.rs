@@ -9,27 +9,8 @@ use kafka_protocol::protocol::{Decodable, Encodable, Message};
 
 use crate::support::{Sample, for_each_api, samples};
 
-/// Versions kafka-protocol does not know yet, and the one they are like: ListOffsets 11 only gives a
-/// new meaning to a timestamp (KIP-1023).
-const NEWER: [(&str, i16, i16); 2] = [
-    ("ListOffsetsRequest", 11, 10),
-    ("ListOffsetsResponse", 11, 10),
-];
-
-/// Versions that kafka-protocol lacks. They are compared with the schema's own encoder alone.
-const UNKNOWN: [(&str, i16); 8] = [
-    ("OffsetCommitRequest", 10),
-    ("OffsetFetchRequest", 10),
-    ("ShareFetchRequest", 2),
-    ("ShareFetchResponse", 2),
-    ("ShareAcknowledgeRequest", 2),
-    ("ShareAcknowledgeResponse", 2),
-    ("DescribeShareGroupOffsetsRequest", 1),
-    ("DescribeShareGroupOffsetsResponse", 1),
-];
-
 /// Tagged fields of our own (numbers from 10000 on): others keep them as bytes without a name.
-const OURS: [&str; 25] = [
+const OURS: [&str; 29] = [
     "restorable_records",
     "conflicting_records",
     "expected_offset",
@@ -55,13 +36,18 @@ const OURS: [&str; 25] = [
     "uploaded_end",
     "bucket_bytes",
     "lag_bytes",
+    "in_flight",
+    "redeliveries",
+    "archived",
+    "removed",
 ];
-const MESSAGES_WITH_OURS: [&str; 5] = [
+const MESSAGES_WITH_OURS: [&str; 6] = [
     "ProduceRequest",
     "ProduceResponse",
     "DescribeLogDirsResponse",
     "DescribeQuorumResponse",
     "DescribeClusterResponse",
+    "DescribeShareGroupOffsetsResponse",
 ];
 
 /// Numbers by value with the names of the fields that hold them, from a message's debug text.
@@ -80,10 +66,12 @@ fn named_numbers(debug: &str) -> BTreeMap<i64, Vec<String>> {
             continue;
         };
         if number.unsigned_abs() > 1_000_000 {
-            // Later versions of AddPartitionsToTxn, which only brokers send, have renamed its fields.
+            // Later versions of some messages have renamed fields.
             let name = name
                 .unwrap_or_default()
                 .trim_start_matches("v3_and_below_")
+                .trim_end_matches("_or_member_epoch")
+                .trim_end_matches("_legacy")
                 .to_owned();
             numbers.entry(number).or_default().push(name);
         }
@@ -101,14 +89,7 @@ where
         our_bytes, sample.bytes,
         "{what}: not the bytes decoded\n{ours}"
     );
-    if UNKNOWN.contains(&(sample.name.as_str(), sample.version)) {
-        return;
-    }
-    let known = K::VERSIONS;
-    let version = match NEWER.iter().find(|(name, ..)| *name == sample.name) {
-        Some((_, newer, like)) if *newer == sample.version => *like,
-        _ => sample.version,
-    };
+    let (known, version) = (K::VERSIONS, sample.version);
     assert!(
         (known.min..=known.max).contains(&version),
         "{what}: kafka-protocol knows {known:?}"
@@ -142,10 +123,8 @@ where
 
 fn compare_all(sample: &Sample) -> bool {
     let mut known = false;
-    // kafka-protocol lacks the messages of Streams groups, and the private ones.
+    // kafka-protocol lacks the private messages.
     macro_rules! check {
-        (streams_group_heartbeat $($rest:tt)*) => { check!(by_schema $($rest)*) };
-        (streams_group_describe $($rest:tt)*) => { check!(by_schema $($rest)*) };
         (by_schema $message:ident $ours:ident $bytes:ident) => {
             assert_eq!($bytes, sample.bytes, "{}", $ours)
         };
