@@ -43,7 +43,7 @@ def run(bench: Bench, *words: object) -> tuple[Any, float]:
 
 
 def pair(bench: Bench, address: str, topic: str, load: tuple[int, ...]) -> list[tuple[Any, float]]:
-    flags = map("--{}={}".format, ("rate", "burst", "record-bytes"), load)
+    flags = map("--{}={}".format, ("rate", "burst", "record-bytes"), load, strict=True)
     words = ["produce", *flags] if load else ["consume", "--fill-mb=64"]
     report, cpu_us = run(
         bench, bench.broker, "bench", *words, "-b", address, "--topic", topic, "--partitions=1",

@@ -237,7 +237,8 @@ def unacknowledged_records(stage: Stage) -> Iterator[str]:
                    for client in wave]
         for client, request in zip(wave, fetches, strict=True):
             client.begin(request)
-        return len(list(values(list(map(Client.response_to, wave, fetches)), "delivery_count")))
+        responses = list(map(Client.response_to, wave, fetches, strict=True))
+        return len(list(values(responses, "delivery_count")))
 
     # In waves, or members and sessions would take the memory before any record is delivered.
     first, later = clients[:len(groups)], clients[len(groups):]

@@ -137,10 +137,8 @@ mod tests {
         let (mut sessions, facts) = (Sessions::default(), NodeFacts::default());
         let mut log_in = |user| {
             let cookie = sessions.begin(&facts, user, Proof::Token(Secret::default()));
-            HeaderMap::from_iter([(
-                header::COOKIE,
-                format!("other=é; {cookie}").parse().unwrap(),
-            )])
+            let cookies = format!("other=é; {cookie}").into_bytes();
+            HeaderMap::from_iter([(header::COOKIE, cookies.try_into().unwrap())])
         };
         let (quiet, busy) = (log_in("quiet"), [(); SESSIONS_MAX].map(|()| log_in("busy")));
         assert_eq!(

@@ -185,7 +185,7 @@ class Tiering(Workload):
         def is_uploaded_and_read() -> bool:
             self.tend()
             uploaded = [state.get("uploaded_end", 0) for state in states(old)]
-            return self.passes > passes + 3 and all(map(int.__gt__, uploaded, ends))
+            return self.passes > passes + 3 and all(map(int.__gt__, uploaded, ends, strict=True))
 
         until(is_uploaded_and_read, lambda: f"uploads and reads: {states(old)}", LIMIT_S, 0.5)
         assert sum(metric(old, it, "tier_served_bytes_total") for it in old.nodes)
