@@ -175,7 +175,7 @@ impl Location {
                 "tier_proxy is on another machine, but tier_endpoint is on this one".into(),
             );
         }
-        Ok(Some(Proxy::new(&url).or(Err(PROXIES))?))
+        Ok(Some(tunnel_through(&url).or(Err(PROXIES))?))
     }
 
     fn storage_class_in(&self, cloud: &Cloud) -> Result<Option<String>, String> {
@@ -198,6 +198,24 @@ impl Location {
         }
         Ok(Some(class.clone()))
     }
+}
+
+/// Plain HTTP uses `CONNECT` too. A proxy that forwards requests could respond from its cache, and its own
+/// errors would pass for the store's.
+fn tunnel_through(url: &str) -> Result<Proxy, ureq::Error> {
+    let given = Proxy::new(url)?;
+    let mut proxy = Proxy::builder(given.protocol())
+        .host(given.host())
+        .port(given.port())
+        .force_tunnel(true);
+
+    if let Some(username) = given.username() {
+        proxy = proxy.username(username);
+    }
+    if let Some(password) = given.password() {
+        proxy = proxy.password(password);
+    }
+    proxy.build()
 }
 
 pub(crate) fn wrong<T>(key: &str, value: &str, allowed: &str) -> Result<T, String> {
