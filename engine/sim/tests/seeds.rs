@@ -189,7 +189,10 @@ fn guarantees_hold_with_racks() {
 
 #[test]
 fn the_work_of_the_controller_grows_no_faster_than_the_nodes() {
-    let [small, large] = [9, 27].map(|nodes| highwater_sim::world::scale::run(nodes, 20, false));
+    // The manual's 1,000 partitions per node. With a few dozen, a failover has fewer elections than the
+    // cluster has nodes, and chance decides how many of them share a commit.
+    let [small, large] = [9, 27].map(|nodes| highwater_sim::world::scale::run(nodes, 1_000, false));
+
     // Three times the nodes may cost three times as much. The square would be nine.
     for (phase, few, many) in [
         ("at rest", small.rest, large.rest),
