@@ -184,8 +184,10 @@ impl AcksArgument {
 pub fn duration(text: &str) -> Result<Duration, String> {
     let parsed = highwater_times::parse_duration(text);
     let parsed = parsed.filter(|length| *length <= DURATION_MAX);
-    parsed
-        .ok_or_else(|| "expected a duration of up to 24 days, such as 500ms, 30s or 5m".to_string())
+    parsed.ok_or_else(|| {
+        "expected a duration of up to 24 days with larger units first, such as 500ms or 1m30s"
+            .to_string()
+    })
 }
 
 /// `KEY=VALUE` as an argument.

@@ -36,10 +36,22 @@ pub(crate) fn number(key: &str, text: &str) -> Option<i64> {
         .filter(|_| amount.is_multiple_of(unit))
 }
 
+/// The number for a duration that release 0.4.0 accepted and [`number`] rejects, such as `1.5d` or `1y`.
+pub(crate) fn stored_duration(key: &str, text: &str) -> Option<i64> {
+    let (Some(Unit::Nanoseconds(unit)), None) = (unit_of(key), number(key, text.trim())) else {
+        return None;
+    };
+    let amount = humantime::parse_duration(text.trim()).ok()?.as_nanos();
+    i64::try_from(amount / unit).ok()
+}
+
 /// The end of the error for a value that is no number.
 pub(super) fn hint(key: &str, text: &str) -> &'static str {
     match unit_of(key).filter(|_| number(key, text).is_none()) {
-        Some(Unit::Nanoseconds(_)) => ", or a whole multiple of its unit such as 12h or 7d",
+        Some(Unit::Nanoseconds(_)) => {
+            ", or a whole multiple of its unit such as 7d or 1h30m: larger units first, whole days, and \
+             no months or years"
+        }
         Some(Unit::Bytes(_)) => ", or a whole multiple of its unit such as 64MiB or 1GiB",
         None => "",
     }

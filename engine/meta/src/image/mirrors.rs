@@ -130,7 +130,10 @@ impl Image {
     pub(super) fn apply_to_mirrors(&mut self, record: &MirrorRecord) -> Effect {
         let mirrors = &mut self.mirrors;
         match record.clone() {
-            MirrorRecord::Defined(it) => _ = mirrors.definitions.insert(it.name.clone(), it),
+            MirrorRecord::Defined(mut it) => {
+                it.migrate_durations();
+                mirrors.definitions.insert(it.name.clone(), it);
+            }
             MirrorRecord::Checkpoint(key, it) => _ = mirrors.checkpoints.insert(key, it),
             MirrorRecord::Mark(key, it) => _ = mirrors.marks.insert(key, it),
             MirrorRecord::AcceptedLosses(name, pattern) => {

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_base::mutants::mutant;
 
 use super::Definition;
-use crate::config::{TopicConfig, topic};
+use crate::config::{TopicConfig, topic, units};
 
 /// The topic key that lists the settings which no longer follow the source.
 pub const LOCAL_KEYS: &str = topic::MIRROR_LOCAL_KEYS_NAME;
@@ -99,6 +99,15 @@ impl Definition {
     #[must_use]
     pub fn sets(&self, key: &str) -> bool {
         self.settings.iter().any(|(name, _)| name == key)
+    }
+
+    /// A definition stores its settings as they were typed, so those of 0.4.0 may have other durations.
+    pub(crate) fn migrate_durations(&mut self) {
+        for (key, value) in &mut self.settings {
+            if let Some(number) = units::stored_duration(key, value) {
+                *value = number.to_string();
+            }
+        }
     }
 
     /// Takes over the retention settings of the definition that this one replaces, unless it names them.

@@ -84,3 +84,19 @@ fn the_source_does_not_compact_an_archive() {
     assert_changes("retention.ms=-1", copy, source, "");
     assert_changes("", copy, source, source);
 }
+
+#[test]
+fn the_stored_durations_of_0_4_0_keep_their_meaning() {
+    let typed =
+        "retention.ms=1y segment.ms=1.5d delete.retention.ms=30m1h max.compaction.lag.ms=7d";
+    let mut image = crate::Image::new(1, TopicConfig::default());
+    image.apply(&crate::image::mirrors::MirrorRecord::Defined(mirror(typed)).into());
+
+    let stored = &image.mirrors.definitions[""];
+    let expected = "retention.ms=31557600000 segment.ms=129600000 delete.retention.ms=5400000 \
+                    max.compaction.lag.ms=604800000";
+    assert_eq!(
+        stored.changes(&Settings::new(), &Settings::new()),
+        settings(expected)
+    );
+}
