@@ -186,7 +186,8 @@ impl MetadataLog {
     /// The store has tried to raise the format of the directory.
     pub(crate) fn format_raised(&mut self, result: Result<u32, DiskError>) {
         match result {
-            Ok(_) => {
+            Ok(format) => {
+                tracing::info!(format, "raised the format of the data directory");
                 self.has_older_format = false;
                 self.advanced();
             }

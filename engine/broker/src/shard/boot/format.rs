@@ -31,6 +31,10 @@ pub(super) fn raise(
 
     if is_older && !mutant("C55") {
         Superblock::raise_format(boot, FORMAT_VERSION).map_err(|error| error.to_string())?;
+        tracing::info!(
+            format = FORMAT_VERSION,
+            "raised the format of the data directory"
+        );
     }
     Ok(false)
 }

@@ -50,6 +50,9 @@ pub(super) fn handle(owners: &mut Owners, cx: &mut Context<'_>, effect: Effect) 
             if let highwater_membership::Record::ControllerElected { .. } = record {
                 metadata.node().log.restart_if_stuck(cx);
             }
+            if let highwater_membership::Record::Finalize { version } = record {
+                tracing::info!(version, "setting the cluster version");
+            }
             metadata.node().queue((&record).into())
         }
         Effect::Call(from, channel, bytes) => handle_call(owners, cx, from, channel, &bytes),
