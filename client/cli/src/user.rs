@@ -100,13 +100,22 @@ impl PasswordArguments {
                 text_file::SETTINGS_BYTES_MAX,
             )?,
         };
-        match text.trim_end_matches('\n') {
-            // A properties file could not hold such a password.
-            line if line.is_empty() || line.contains('\n') || line.trim() != line => {
-                Err("a password is one line, not empty, without spaces at its ends".into())
-            }
-            line => Ok(line.to_owned()),
+        password_in(&text).map(str::to_owned).map_err(str::to_owned)
+    }
+}
+
+fn password_in(text: &str) -> Result<&str, &'static str> {
+    match text.trim_end_matches('\n') {
+        // A properties file could not hold such a password.
+        line if line.is_empty() || line.contains('\n') || line.trim() != line => {
+            Err("a password is one line, not empty, without spaces at its ends")
         }
+        // The prompt and text editors put this character in the place of bytes that are not UTF-8.
+        line if line.contains(char::REPLACEMENT_CHARACTER) => Err(
+            "the password has U+FFFD, which marks a lost character; type it again in a terminal or an \
+             editor that uses UTF-8",
+        ),
+        line => Ok(line),
     }
 }
 
@@ -224,5 +233,16 @@ pub(crate) async fn run(command: UserCommand) -> Result<(), CommandError> {
             name,
             confirmation,
         } => delete(&common, &name, confirmation).await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_that_has_lost_a_character_is_rejected() {
+        assert_eq!(password_in("bär\n"), Ok("bär"));
+        assert!(password_in("b\u{fffd}r\n").is_err_and(|why| why.contains("UTF-8")));
     }
 }
