@@ -220,7 +220,7 @@ fn check_configuration(args: &ServeArgs) -> Result<(), String> {
     logging::install(&config.log_level, config.log_format)?;
     log_warnings(&config);
     startup_check::check(&config).map_err(|error| error.to_string())?;
-    logging::print("The configuration is valid.");
+    logging::print("The configuration is valid.\n");
     Ok(())
 }
 

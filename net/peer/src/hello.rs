@@ -70,8 +70,8 @@ pub enum Stranger {
     Invalid { node: i32, core: u16, cores: u16 },
     #[error(
         "node {node} runs an older release: it speaks versions up to {theirs} of the protocol between \
-         nodes, and this node needs {needed}. A rolling upgrade starts from the last release. To skip \
-         releases, stop all nodes before you start any of them with this one; see \"Restarts and \
+         nodes, and this node needs {needed}. A rolling upgrade goes from one release to the next. To \
+         skip releases, stop all nodes before you start any of them with this one; see \"Restarts and \
          upgrades\" in docs/operations.md"
     )]
     Older { node: i32, theirs: u16, needed: u16 },

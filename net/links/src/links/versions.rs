@@ -49,8 +49,8 @@ impl Versions {
 /// What to do about a peer for which [`Versions::needs_upgrade`] holds.
 pub(super) fn upgrade_advice(theirs: &Hello) -> String {
     format!(
-        "node {} runs the last release with cluster version {}, and this release needs version {}. Start \
-         this node with the last release, run `highwater cluster upgrade`, and then begin the rolling \
+        "node {} runs the former release with cluster version {}, and this release needs version {}. Start \
+         this node with that release, run `highwater cluster upgrade`, and then begin the rolling \
          upgrade again. Or stop all nodes before you start any of them with this release",
         theirs.node.0, theirs.protocol.0, PROTOCOL.0
     )
