@@ -108,7 +108,8 @@ def slow_volume(directory: Path, filesystem: str) -> Iterator[tuple[Path, Contro
     volume.mkdir()
 
     with contextlib.ExitStack() as stack:
-        image = os.memfd_create("drive")
+        # Portable builds of Python lack os.memfd_create.
+        image = ctypes.CDLL(None).memfd_create(b"drive", 0)
         stack.callback(os.close, image)
         os.ftruncate(image, DRIVE_BYTES)
         run(*MAKE[filesystem].split(), f"/proc/{os.getpid()}/fd/{image}")

@@ -13,6 +13,7 @@ import ctypes
 import json
 import mmap
 import os
+import tempfile
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -129,7 +130,8 @@ def end_turn(broker: Highwater | None) -> None:
 
 @contextlib.contextmanager
 def turn_meter() -> Iterator[TurnMeter]:
-    with machine.directory("turns") as directory, open(os.memfd_create("turn"), "r+b") as shared:
+    # The counts stay in memory, so that a shard never waits for their page to be written.
+    with machine.directory("turns") as directory, tempfile.TemporaryFile(dir="/dev/shm") as shared:
         library, source = directory / "turn.so", Path(__file__).with_suffix(".c")
         machine.run("cc", "-O2", "-fno-builtin", "-shared", "-fPIC", source, "-o", library)
 
