@@ -23,7 +23,8 @@
     <dependency>
       <groupId>org.slf4j</groupId>
       <artifactId>slf4j-simple</artifactId>
-      <version>2.0.20</version>
+      <!-- The version of the slf4j-api that kafka-clients uses. With a later one nothing is logged. -->
+      <version>1.7.36</version>
     </dependency>
     <!-- For OAUTHBEARER. -->
     <dependency>
