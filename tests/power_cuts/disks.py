@@ -82,7 +82,9 @@ def shared(directory):
         run("mount", "--make-shared", directory)
         yield directory
     finally:
-        unmount(directory)
+        # A test that has started meanwhile in a private mount namespace has copies of the mounts.
+        # They keep the images in this directory open until that test ends.
+        run("umount", "--lazy", directory)
 
 
 def shut_down(mount_point):
