@@ -32,7 +32,7 @@ mount -t proc proc /proc
 mount -t sysfs sysfs /sys
 mount -t devtmpfs dev /dev
 mount -t tmpfs tmp /run
-export PATH=/bin:/sbin:/usr/sbin LVM_SUPPRESS_FD_WARNINGS=1
+export PATH=/bin:/sbin:/usr/sbin LD_LIBRARY_PATH=/libraries LVM_SUPPRESS_FD_WARNINGS=1
 fail() { echo "FAILED $*"; poweroff -f; }
 for module in $(cat /modules/order); do insmod /modules/$module || echo "no module $module"; done
 ip addr add 127.0.0.1/8 dev lo; ip link set lo up
@@ -123,6 +123,9 @@ class Archive:
         told = subprocess.run(["ldd", path], capture_output=True, text=True, check=False).stdout
         for library in re.findall(r"(/\S+) \(0x", told):
             self.add(library, _bytes(library))
+            # The guest lacks the host's ld.so.cache, which finds libraries in other directories.
+            link = f"libraries/{os.path.basename(library)}"
+            self.add(link, library.encode(), stat.S_IFLNK | 0o777)
         self.add(name or path, _bytes(path))
 
     def finish(self):
