@@ -39,7 +39,7 @@ class Environment:
 
     def _build(self):
         packages.say(f"{' '.join(self.requirements)} into {self.directory}")
-        install = [*create(self.directory), "install", "--quiet", "--prefer-binary"]
+        install = [*create(self.directory), "install", "--quiet", "--only-binary=:all:"]
         packages.run([*install, *self.requirements])
 
     def load(self, module: str) -> ModuleType:
