@@ -1,18 +1,39 @@
 """TLS and SASL for a raw connection."""
 
 import base64
+import contextlib
 import hashlib
 import hmac
 import secrets
 import ssl
+from collections.abc import Buffer
 from pathlib import Path
 
 from .connection import Connection
 from .messages import Message, call
 
 
+class TlsSocket(ssl.SSLSocket):
+    """Keeps the failure of one connection from showing on another.
+
+    Python leaves a failed write in OpenSSL's error queue, which belongs to the thread. The next
+    write that has to wait, on any socket, then raises that error again:
+    https://github.com/python/cpython/issues/148594
+    """
+
+    def send(self, data: Buffer, flags: int = 0) -> int:
+        try:
+            return super().send(data, flags)
+        except ConnectionError:
+            # Python has no function that empties the queue, but this call does when it fails.
+            with contextlib.suppress(ssl.SSLError):
+                ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).set_ciphers("none")
+            raise
+
+
 def tls_context(authority: Path, identity: Path | None = None) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=authority)
+    context.sslsocket_class = TlsSocket
     if identity:
         context.load_cert_chain(identity)
     return context
