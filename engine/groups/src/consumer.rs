@@ -23,7 +23,7 @@ pub(crate) mod streams;
 pub(crate) mod topics;
 mod views;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use highwater_base::mutants::mutant;
@@ -69,8 +69,8 @@ pub(crate) struct ConsumerGroup {
     expires_ns: u64,
     /// After a failed write, timers rest until then.
     rests_until_ns: u64,
-    /// The kind and the member of each record that this step has changed.
-    unsaved: BTreeSet<(i16, Arc<str>)>,
+    /// The kind and the member of each record that this step has changed. It may have duplicates.
+    unsaved: Vec<(i16, Arc<str>)>,
 }
 
 impl ConsumerGroup {
@@ -115,7 +115,7 @@ impl ConsumerGroup {
         if let Some(application) = &mut self.application {
             application.note_change();
         }
-        self.unsaved.insert((kind, Arc::from(member)));
+        self.unsaved.push((kind, Arc::from(member)));
     }
 
     fn raise_epoch(&mut self, now: Now) {

@@ -290,19 +290,16 @@ impl ConsumerGroup {
 
     fn publish(&mut self, turn: &mut Turn<'_>, mut job: Job) {
         self.claim_epoch(turn, &mut job);
-        self.assignment_epoch = job.epoch;
         self.topics_hash = job.topics_hash;
-        self.set_targets(turn, job.targets);
+        self.replace_targets(job.targets);
+        self.complete_assignment(turn, job.epoch);
     }
 
-    pub(super) fn set_targets(
-        &mut self,
-        turn: &mut Turn<'_>,
-        targets: Vec<(Arc<str>, Partitions)>,
-    ) {
+    /// All members have their targets for this epoch.
+    pub(super) fn complete_assignment(&mut self, turn: &mut Turn<'_>, epoch: i32) {
+        self.assignment_epoch = epoch;
         self.save(records::GROUP_EPOCH, "");
         self.save(records::ASSIGNMENT_EPOCH, "");
-        self.replace_targets(targets);
         turn.counters.rebalances_completed += 1;
     }
 

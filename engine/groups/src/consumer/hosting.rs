@@ -43,8 +43,13 @@ impl Group {
             self.convert_to_classic(turn);
             return result;
         }
+
+        let mut unsaved = std::mem::take(&mut consumers.unsaved);
+        unsaved.sort();
+        unsaved.dedup();
+
         let mut batch = Records::at(turn.now.wall_ms);
-        for (kind, member) in std::mem::take(&mut consumers.unsaved) {
+        for (kind, member) in unsaved {
             let (key, value) = (
                 records::key(consumers.kind, kind, &self.id, &member),
                 consumers.encode(kind, &member),
@@ -379,7 +384,7 @@ impl Coordinator {
                         turn,
                         ConsumerGroup {
                             rests_until_ns: now.plus_ms(RETRY_MS),
-                            unsaved: BTreeSet::new(),
+                            unsaved: Vec::new(),
                             ..stored
                         },
                     ),

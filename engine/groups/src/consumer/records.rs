@@ -42,6 +42,10 @@ const PRINCIPAL_TAG: u32 = OWN_TAG + 1;
 const PROCESS_TAG: u32 = OWN_TAG + 2;
 const USER_GROUPS_TAG: u32 = OWN_TAG + 3;
 
+const VALUE_VERSION: i16 = 0;
+/// Enough for a target with a few partitions, so that its buffer need not grow.
+const USUAL_VALUE_BYTES: usize = 128;
+
 #[derive(Debug)]
 enum Value {
     GroupEpoch {
@@ -205,7 +209,7 @@ impl Profile {
 
 impl Value {
     fn decode(kind: i16, bytes: &[u8]) -> Result<Value, DecodeError> {
-        let reader = &mut stored::of_version(bytes, 0)?;
+        let reader = &mut stored::of_version(bytes, VALUE_VERSION)?;
         Ok(match GroupKind::split(kind).1 {
             TOPOLOGY => Value::Topology(Box::new(Application::decode(reader)?)),
             GROUP_EPOCH => {
@@ -260,9 +264,11 @@ pub fn describe(kind: i16, value: &[u8]) -> Result<String, DecodeError> {
 impl ConsumerGroup {
     /// The value of one record; `None` if its member is gone.
     pub(super) fn encode(&self, kind: i16, member: &str) -> Option<Vec<u8>> {
-        let (mut bytes, mut tags, member) =
-            (vec![0, 0], TagWriter::default(), self.members.get(member));
+        let (mut tags, member) = (TagWriter::default(), self.members.get(member));
+        let mut bytes = Vec::with_capacity(USUAL_VALUE_BYTES);
         let out = &mut bytes;
+        VALUE_VERSION.put(out);
+
         match kind {
             GROUP_EPOCH => {
                 self.epoch.put(out);
@@ -365,9 +371,8 @@ impl ConsumerGroup {
         for (id, (mut member, _)) in members {
             member.renew_session(now);
             group.insert(id, member);
-            group.unsaved.clear();
         }
-        group.unsaved.clear();
+        group.unsaved = Vec::new();
         incomplete.into_iter().for_each(|id| group.remove(now, id));
         group
     }

@@ -144,6 +144,37 @@ impl Application {
         tasks
     }
 
+    /// The new target of each member, if it changes. A member with an old topology gets no tasks.
+    fn changed_targets(&self, members: &[&Member]) -> Vec<Option<Partitions>> {
+        let process_of = |at: &usize| process_id(members[*at]);
+        let (stale, mut current): (Vec<_>, Vec<_>) =
+            (0..members.len()).partition(|at| self.is_stale(members[*at]));
+        current.sort_by_key(process_of);
+
+        // The first threads of all processes come first, so that few tasks spread over processes.
+        let mut ranked = Vec::with_capacity(current.len());
+        let processes = current.chunk_by(|left, right| process_of(left) == process_of(right));
+        for (process, threads) in processes.enumerate() {
+            ranked.extend((0..).zip(threads).map(|(rank, at)| (rank, *at, process)));
+        }
+        ranked.sort_unstable();
+
+        let threads = Vec::from_iter(ranked.iter().map(|&(_, at, process)| Thread {
+            process,
+            former: &members[at].target,
+        }));
+        let assigned = assignor::assign(&threads, &self.tasks());
+
+        let mut targets = vec![None; members.len()];
+        for ((_, at, _), target) in ranked.into_iter().zip(assigned) {
+            targets[at] = target;
+        }
+        for at in stale {
+            targets[at] = (!members[at].target.is_empty()).then(Partitions::new);
+        }
+        targets
+    }
+
     fn obstacles(&self, member: &Member) -> Vec<(Obstacle, String)> {
         let mut obstacles = Vec::from_iter(self.layout.obstacle.clone());
         if self.is_stale(member) {
@@ -339,30 +370,15 @@ impl ConsumerGroup {
         if self.assignment_epoch == self.epoch || !turn.now.reached(application.delayed_until_ns) {
             return;
         }
-        // The first threads of all processes come first, so that few tasks spread over processes.
-        let mut processes = BTreeMap::<&str, (usize, usize)>::new();
-        let (mut ranked, mut changed) = (Vec::new(), Vec::new());
-        for (id, member) in &self.members {
-            if !application.is_stale(member) {
-                let next = processes.len();
-                let (process, rank) = processes.entry(process_id(member)).or_insert((next, 0));
-                *rank += 1;
-                ranked.push((*rank, id, *process, member));
-            } else if !member.target.is_empty() {
-                changed.push((Arc::clone(id), Partitions::new()));
+
+        // The first assignment changes every member, so this walks them instead of looking each one up.
+        let targets = application.changed_targets(&Vec::from_iter(self.members.values()));
+        for ((id, member), target) in self.members.iter_mut().zip(targets) {
+            if let Some(target) = target {
+                member.target = Arc::new(target);
+                self.unsaved.push((records::TARGET, Arc::clone(id)));
             }
         }
-        ranked.sort_by_key(|(rank, ..)| *rank);
-
-        let threads = Vec::from_iter(ranked.iter().map(|&(.., process, member)| Thread {
-            process,
-            former: &member.target,
-        }));
-        let targets = assignor::assign(&threads, &application.tasks());
-        for ((_, id, ..), target) in ranked.into_iter().zip(targets) {
-            changed.extend(target.map(|it| (Arc::clone(id), it)));
-        }
-        self.assignment_epoch = self.epoch;
-        self.set_targets(turn, changed);
+        self.complete_assignment(turn, self.epoch);
     }
 }
