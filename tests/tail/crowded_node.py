@@ -22,6 +22,8 @@ TIMEOUT_MS, PIPELINED = 900_000, 50
 VERSIONS = {"Fetch": 12, "Produce": 12, "OffsetCommit": 9, "OffsetFetch": 9, "JoinGroup": 3}
 SETTINGS = [
     *(f"group_{it}_session_timeout_ms={TIMEOUT_MS}" for it in ("consumer", "share", "streams")),
+    # All members of a new Streams group join within this time, so that one step assigns them.
+    "group_streams_initial_rebalance_delay_ms=8000",
     # This leaves one client room to subscribe to all partitions.
     "tail_cache_mb=512",
 ]
@@ -102,12 +104,13 @@ class CrowdedNode:
     def classic(self) -> "ClassicGroup":
         return ClassicGroup(self)
 
-    def join(self, kind: str, numbers: Iterable[int]) -> None:
-        """Members join the group "Consumer", "Share" or "Streams", which the broker assigns."""
+    def join(self, kind: str, numbers: Iterable[int], suffix: str = "") -> None:
+        """Members join a group "Consumer", "Share" or "Streams", which the broker assigns."""
         topics = self.topics[:SUBSCRIBED]
         parts = [{"subtopology_id": it, "source_topics": [it]} for it in topics]
         request = {
-            "group_id": kind, "rebalance_timeout_ms": TIMEOUT_MS, "subscribed_topic_names": topics,
+            "group_id": kind + suffix, "rebalance_timeout_ms": TIMEOUT_MS,
+            "subscribed_topic_names": topics,
             "topic_partitions": [], "topology": {"subtopologies": parts}, "client_tags": [],
             "active_tasks": [], "standby_tasks": [], "warmup_tasks": [],
         }

@@ -44,16 +44,8 @@ impl Group {
             return result;
         }
 
-        let mut unsaved = std::mem::take(&mut consumers.unsaved);
-        unsaved.sort();
-        unsaved.dedup();
-
         let mut batch = Records::at(turn.now.wall_ms);
-        for (kind, member) in unsaved {
-            let (key, value) = (
-                records::key(consumers.kind, kind, &self.id, &member),
-                consumers.encode(kind, &member),
-            );
+        for (key, value) in consumers.take_unsaved(&self.id) {
             if self
                 .consumer_records
                 .get(&key[..])

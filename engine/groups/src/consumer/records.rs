@@ -2,7 +2,7 @@
 //!
 //! Share and Streams groups have the same values under keys of our own, which Kafka's tools skip.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::sync::Arc;
 
 use highwater_base::{Now, TopicId};
@@ -262,9 +262,31 @@ pub fn describe(kind: i16, value: &[u8]) -> Result<String, DecodeError> {
 }
 
 impl ConsumerGroup {
+    /// The key and the value of each record that this step has changed, once.
+    pub(super) fn take_unsaved(
+        &mut self,
+        group: &str,
+    ) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
+        let mut unsaved = std::mem::take(&mut self.unsaved);
+        unsaved.sort();
+        unsaved.dedup();
+
+        // A new assignment changes member after member, so the next one is tried before a search.
+        let (this, mut following) = (&*self, btree_map::Range::default());
+        unsaved.into_iter().map(move |(kind, id)| {
+            let is_wanted = |(it, _): &(&Arc<str>, &Member)| **it == id;
+            let found = following.next().filter(is_wanted).or_else(|| {
+                following = this.members.range(Arc::clone(&id)..);
+                following.next().filter(is_wanted)
+            });
+            let value = this.encode(kind, found.map(|(_, member)| member));
+            (key(this.kind, kind, group, &id), value)
+        })
+    }
+
     /// The value of one record; `None` if its member is gone.
-    pub(super) fn encode(&self, kind: i16, member: &str) -> Option<Vec<u8>> {
-        let (mut tags, member) = (TagWriter::default(), self.members.get(member));
+    fn encode(&self, kind: i16, member: Option<&Member>) -> Option<Vec<u8>> {
+        let mut tags = TagWriter::default();
         let mut bytes = Vec::with_capacity(USUAL_VALUE_BYTES);
         let out = &mut bytes;
         VALUE_VERSION.put(out);
