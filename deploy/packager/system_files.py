@@ -15,10 +15,16 @@ RESOLVERS = ("libnss_files.so.2", "libnss_dns.so.2", "libresolv.so.2")
 
 
 def libraries(program: Path) -> list[Path]:
-    """By the paths under which the loader finds them."""
-    linked = [Path(it) for it in re.findall(r"(/\S+) \(0x", run(["ldd", program]))]
-    libc = next(it for it in linked if it.name == "libc.so.6")
-    return [*linked, *(it for it in map(libc.with_name, RESOLVERS) if it.exists())]
+    """By the paths under which the image's loader finds them."""
+    listed = run(["ldd", program])
+    linked = {name: Path(path) for name, path in re.findall(r"(\S+) => (/\S+)", listed)}
+    loaders = map(Path, re.findall(r"^\s*(/\S+) \(0x", listed, re.MULTILINE))
+
+    # Debian's libraries are beside its libc. This machine may prefer the libgcc of another
+    # compiler, from a directory that the image does not search.
+    beside_libc = linked["libc.so.6"].with_name
+    resolvers = filter(Path.exists, map(beside_libc, RESOLVERS))
+    return [*loaders, *map(beside_libc, linked), *resolvers]
 
 
 def add(program: Path, root: Path) -> None:
