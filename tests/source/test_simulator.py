@@ -41,6 +41,7 @@ def test_simulation(size, seed, profile):
 
 
 @pytest.mark.gate
+@pytest.mark.computing
 @pytest.mark.needs(needs.Package("java", "default-jre-headless"))
 def test_model():
     run(f"{IDLE} scripts/model")
