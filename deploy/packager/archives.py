@@ -142,7 +142,7 @@ def try_out(archive, debug, has_lines):
         if has_lines:
             # Tools find the debug information beside the binary.
             shutil.copy(debug, program.parent)
-            main = re.search(r"(\w+) [tT] \S*9highwater4main", run(["nm", debug]))[1]
+            main = re.search(r"(\w+) [tT] _RNvC\w+_9highwater4main\n", run(["nm", debug]))[1]
             assert "main.rs:" in run(["addr2line", "--exe", program, main])
         began = time.monotonic()
         with Highwater(program, directory / "data") as broker:

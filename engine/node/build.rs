@@ -61,6 +61,9 @@ fn commit_of_checkout() -> Option<String> {
 }
 
 fn main() {
+    // Debuggers find a package's debug information by this id, and only some builds of GCC add one.
+    println!("cargo::rustc-link-arg-bins=-Wl,--build-id");
+
     println!("cargo::rerun-if-env-changed=HIGHWATER_COMMIT");
     let named = std::env::var("HIGHWATER_COMMIT").ok();
     let commit = named.or_else(commit_of_checkout);
