@@ -11,7 +11,7 @@ from pathlib import Path
 
 from kit import machine
 from kit.packages import CACHE, digest_of, require, run, stamped
-from packager import ARCHITECTURE, DEBIAN, VERSION
+from packager import ARCHITECTURE, DEBIAN, VERSION, system_files
 
 SUITE = "bookworm"
 TRIAL_S = 300
@@ -53,7 +53,11 @@ def libraries_of(program, work):
     require(**{"dpkg-shlibdeps": "dpkg-dev"})
     (work / "debian").mkdir()
     (work / "debian" / "control").touch()
-    return re.search("shlibs:Depends=(.*)", run(["dpkg-shlibdeps", "-O", program], cwd=work))[1]
+
+    # This machine may prefer another compiler's libgcc, which belongs to no package.
+    own = {f"-l{it.parent}" for it in system_files.libraries(program)}
+    fields = run(["dpkg-shlibdeps", *own, "-O", program], cwd=work)
+    return re.search("shlibs:Depends=(.*)", fields)[1]
 
 
 def pack(built, work, output):

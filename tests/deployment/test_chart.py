@@ -72,6 +72,8 @@ def issue_certificates(api: Api, directory: Path) -> None:
                       "-addext", "basicConstraints=CA:FALSE",
                       "-addext", f"subjectAltName=DNS:{',DNS:'.join(it['dnsNames'])}",
                       "-addext", f"extendedKeyUsage={','.join(usages)}"]
+        else:
+            words += ["-addext", "keyUsage=digitalSignature,keyCertSign"]
         key = file.with_suffix(".key")
         openssl("ecparam", "-genkey", "-name", "prime256v1", "-noout", "-out", key)
         openssl("req", "-x509", "-key", key, "-out", file, *words)
