@@ -123,7 +123,17 @@ class CrowdedNode:
         if kind not in self.large_groups:
             self.large_groups.add(kind)
             self.join(kind, range(MEMBERS))
+            # During its initial delay, no change of the group would run the assignor.
+            if kind == "Streams":
+                self.await_tasks(kind)
         return kind
+
+    def await_tasks(self, streams_group: str) -> None:
+        def is_assigned() -> bool:
+            (group,) = self.call("StreamsGroupDescribe", group_ids=[streams_group])["groups"]
+            return bool(group["assignment_epoch"] == group["group_epoch"])
+
+        until(is_assigned, f"{streams_group} is assigned", 60, 1)
 
 
 class ClassicGroup:

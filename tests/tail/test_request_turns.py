@@ -311,12 +311,8 @@ def test_the_first_assignment_of_a_streams_group_makes_no_long_turn(crowded):
     node, meter = crowded
 
     def assign(attempt):
-        def is_assigned():
-            (group,) = node.call("StreamsGroupDescribe", group_ids=[f"Streams-{attempt}"])["groups"]
-            return group["assignment_epoch"] == group["group_epoch"]
-
         node.join("Streams", range(MEMBERS), f"-{attempt}")
-        until(is_assigned, "the group is assigned", 60, 1)
+        node.await_tasks(f"Streams-{attempt}")
 
     check(meter.measure(node.broker, assign))
 
