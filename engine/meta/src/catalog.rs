@@ -18,12 +18,14 @@ const BATCH_RECORDS: usize = 100;
 /// A mirror's progress is rounded down to this, so that it does not cause a new catalog every minute.
 const MIRROR_PROGRESS_MS: i64 = 3_600_000;
 /// A restored topic keeps the values of these keys, whatever the new cluster's defaults are.
-const KEPT_DEFAULTS: [&str; 7] = [
+const KEPT_DEFAULTS: [&str; 9] = [
     "cleanup.policy",
+    "delete.retention.ms",
     "local.retention.bytes",
     "local.retention.ms",
     "max.message.bytes",
     "message.timestamp.type",
+    "min.compaction.lag.ms",
     "retention.bytes",
     "retention.ms",
 ];

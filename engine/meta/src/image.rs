@@ -566,12 +566,6 @@ impl Image {
         Layer::Node(self.node_id)
     }
 
-    /// `producer.id.expiration.ms`, where it was changed at run time.
-    #[must_use]
-    pub fn producer_id_expiration_ms(&self) -> Option<i64> {
-        self.dynamic.producer_id_expiration_ms(self.node_id)
-    }
-
     /// `replica.selector.class`, where it was changed at run time.
     #[must_use]
     pub fn replica_selector(&self) -> Option<ReplicaSelector> {

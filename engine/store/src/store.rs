@@ -442,4 +442,9 @@ impl Store {
     pub fn set_producer_id_expiration_ms(&mut self, expiration_ms: i64) {
         self.config.producer_id_expiration_ms = expiration_ms;
     }
+
+    /// Changes how long copies of truncated bytes stay.
+    pub fn set_quarantine_ms(&mut self, quarantine_ms: u64) {
+        self.config.quarantine_ms = quarantine_ms;
+    }
 }

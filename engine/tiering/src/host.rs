@@ -157,6 +157,11 @@ impl Tiering {
         &self.config
     }
 
+    /// Changes how long the records that are dropped from now on stay restorable.
+    pub fn set_quarantine_ms(&mut self, quarantine_ms: u64) {
+        self.config.quarantine_ms = quarantine_ms.max(self.config.interval_ms);
+    }
+
     /// Sets whether a log is tiered, and whether this node is its confirmed leader.
     pub fn configure(&mut self, log: LogId, settings: Option<Settings>, leads: bool) {
         let accepted_ms = self.settings(log).map(|it| it.accepted_ms);

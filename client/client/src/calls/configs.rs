@@ -51,6 +51,7 @@ impl ConfigResource {
 
 /// Where a value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum ConfigSource {
     Topic,
     Broker,
@@ -63,6 +64,8 @@ pub enum ConfigSource {
     CommandLine,
     /// A default that the node reduced to its memory.
     Memory,
+    /// The node's configuration omits the key, and the node keeps its earlier value.
+    Kept,
     Default,
     Other,
 }
@@ -74,6 +77,7 @@ impl ConfigSource {
             4 if origin == Some("environment") => ConfigSource::Environment,
             4 if origin == Some("command line") => ConfigSource::CommandLine,
             4 if origin == Some("memory") => ConfigSource::Memory,
+            4 if origin == Some("kept") => ConfigSource::Kept,
             4 if origin == Some("default") => ConfigSource::Default,
             1 => ConfigSource::Topic,
             2 => ConfigSource::Broker,
@@ -95,6 +99,7 @@ impl ConfigSource {
             ConfigSource::Environment => "environment",
             ConfigSource::CommandLine => "command line",
             ConfigSource::Memory => "memory",
+            ConfigSource::Kept => "kept",
             ConfigSource::Default => "default",
             ConfigSource::Other => "other",
         }

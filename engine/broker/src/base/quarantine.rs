@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use highwater_base::{Now, TopicId};
-use highwater_meta::{MetadataRecord, Topic};
+use highwater_meta::{Image, MetadataRecord, Topic};
 use highwater_store::store::TruncatedBytes;
 use serde::{Deserialize, Serialize};
 
@@ -30,8 +30,9 @@ const NOTE: &str = "topic.json";
 const REMOVALS_MAX: usize = 100_000;
 /// The wall clock may be set: it is looked at again at least so often.
 const LOOK_AGAIN_MS: u64 = 60_000;
+const POSTPONED_MS: u64 = 1000;
 
-const MS_PER_HOUR: i64 = 3_600_000;
+pub(crate) const MS_PER_HOUR: i64 = 3_600_000;
 
 /// Why data is in quarantine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -200,6 +201,12 @@ impl DeleteRetention {
         DeleteRetention { hours }
     }
 
+    /// The retention of this node's quarantine.
+    #[must_use]
+    pub fn of(image: &Image) -> DeleteRetention {
+        DeleteRetention::hours(image.shared().quarantine_hours())
+    }
+
     /// Whether deleted data is kept at all.
     #[must_use]
     pub fn keeps(self) -> bool {
@@ -218,8 +225,8 @@ impl DeleteRetention {
 #[derive(Debug)]
 pub struct Removals {
     retention: DeleteRetention,
-    /// By when they go.
-    due: BTreeSet<(i64, Entry)>,
+    /// The oldest first.
+    due: BTreeSet<Entry>,
     look_at_ns: Option<u64>,
     /// An entry that is deleted early stays in `due`, for files that a slow core adds afterwards.
     pub(crate) moved: moved::MovedCopies,
@@ -237,11 +244,17 @@ impl Removals {
         }
     }
 
+    /// Applies another retention to all entries.
+    pub fn set_retention(&mut self, now: Now, retention: DeleteRetention) {
+        self.retention = retention;
+        self.plan(now);
+    }
+
     /// Takes an entry into the list, if it is one that goes by itself.
     pub fn add(&mut self, now: Now, entry: Entry) {
         match entry.reason {
             Reason::Deleted | Reason::Moved if self.due.len() < REMOVALS_MAX => {
-                self.due.insert((self.retention.ends_ms(entry), entry));
+                self.due.insert(entry);
                 if entry.reason == Reason::Moved {
                     self.moved.add(now, entry);
                 }
@@ -259,8 +272,8 @@ impl Removals {
 
     /// The next entry whose time has come; it is taken off the list.
     pub fn pop_due(&mut self, now: Now) -> Option<Entry> {
-        let (ends_ms, entry) = *self.due.first()?;
-        if ends_ms > now.wall_ms {
+        let entry = *self.due.first()?;
+        if self.retention.ends_ms(entry) > now.wall_ms {
             self.plan(now);
             return None;
         }
@@ -270,6 +283,11 @@ impl Removals {
         Some(entry)
     }
 
+    /// Moves the next deadline into the future, even if an entry is due.
+    pub fn postpone(&mut self, now: Now) {
+        self.look_at_ns = Some(now.plus_ms(POSTPONED_MS));
+    }
+
     /// When something is due.
     #[must_use]
     pub fn next_deadline_ns(&self) -> Option<u64> {
@@ -277,7 +295,8 @@ impl Removals {
     }
 
     fn plan(&mut self, now: Now) {
-        self.look_at_ns = self.due.first().map(|(ends_ms, _)| {
+        self.look_at_ns = self.due.first().map(|entry| {
+            let ends_ms = self.retention.ends_ms(*entry);
             let left_ms = ends_ms.saturating_sub(now.wall_ms).max(0) as u64;
             now.plus_ms(left_ms.min(LOOK_AGAIN_MS))
         });

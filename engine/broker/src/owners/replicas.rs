@@ -16,13 +16,14 @@ use highwater_base::mutants::mutant;
 use highwater_base::{Epoch, Offset, PartitionIndex, Timestamp, TopicId};
 use highwater_consensus::Partition;
 use highwater_meta::Topic;
+use highwater_meta::config::shared::SharedSettings;
 use highwater_meta::image::Effect;
 use highwater_store::segment::partition_directory;
 use highwater_store::{LogId, PartitionKey, PartitionSpec, Quorum, Store};
 
 use crate::base::log_facts::Tenant;
 use crate::base::partition_table::{Owner, PartitionTable};
-use crate::base::quarantine::{DeleteRetention, Entry, Note, Reason, Removals};
+use crate::base::quarantine::{DeleteRetention, Entry, MS_PER_HOUR, Note, Reason, Removals};
 use crate::core::INITIAL_EPOCH;
 use crate::owners::metadata::Applied;
 use crate::owners::scrubbing::request_scrub;
@@ -50,7 +51,7 @@ pub struct Replicas {
 impl Replicas {
     /// Opens the recovered logs.
     pub(crate) fn start(&mut self, cx: &mut Context<'_>) {
-        apply_expirations(cx);
+        self.apply_expirations(cx);
         for topic in topics(cx) {
             let entry = cx.core.table.by_id(topic.id);
             let entry = entry.expect("the table has the topics of the image");
@@ -99,8 +100,20 @@ impl Replicas {
         cx.fetches.follow_access(cx.core);
         if applied.changes_settings {
             topics(cx).iter().for_each(|topic| reconfigure(cx, topic));
-            apply_expirations(cx);
+            self.apply_expirations(cx);
             request_scrub(cx.core);
+        }
+    }
+
+    fn apply_expirations(&mut self, cx: &mut Context<'_>) {
+        cx.notify(Event::Metadata(MetadataEvent::Settings));
+        let shared = cx.core.image.shared();
+        follow_expirations(&mut cx.core.store, shared);
+        cx.core
+            .tiers
+            .set_quarantine_ms(shared.bucket_undo_hours() * MS_PER_HOUR.unsigned_abs());
+        if let Some(removals) = &mut self.removals {
+            removals.set_retention(cx.now, DeleteRetention::of(&cx.core.image));
         }
     }
 
@@ -280,7 +293,13 @@ impl Replicas {
                 .next_deadline_ns()
                 .is_some_and(|at_ns| now.reached(at_ns))
         {
-            while let Some(entry) = removals.pop_due(now) {
+            // A member that copies its metadata log does not know the retention yet.
+            if cx.core.is_joining() {
+                removals.postpone(now);
+            }
+            while !cx.core.is_joining()
+                && let Some(entry) = removals.pop_due(now)
+            {
                 tracing::info!(%entry, "removing data of a deleted topic from quarantine");
                 cx.core.store.discard(entry.path(), cx.out.disk());
             }
@@ -306,7 +325,7 @@ fn quarantine_entry(
     topic_id: TopicId,
     since_ms: Timestamp,
 ) -> Option<Entry> {
-    let retention = DeleteRetention::hours(cx.core.node.config.delete_retention_hours);
+    let retention = DeleteRetention::of(&cx.core.image);
     retention.keeps().then_some(Entry {
         since_ms,
         reason,
@@ -364,12 +383,10 @@ fn configure_log(cx: &mut Context<'_>, topic: &Topic, partition: Partition, log:
     cx.replicate(|replicator, step| replicator.reconfigured(step, partition));
 }
 
-fn apply_expirations(cx: &mut Context<'_>) {
-    cx.notify(Event::Metadata(MetadataEvent::Settings));
-    let shared = cx.core.image.shared();
-    cx.core
-        .store
-        .set_producer_id_expiration_ms(shared.producer_id_expiration_ms());
+/// Gives the store the times after which it forgets producers and removes truncated bytes.
+pub(crate) fn follow_expirations(store: &mut Store, shared: &SharedSettings) {
+    store.set_producer_id_expiration_ms(shared.producer_id_expiration_ms());
+    store.set_quarantine_ms(shared.quarantine_hours() * MS_PER_HOUR.unsigned_abs());
 }
 
 fn topics(cx: &Context<'_>) -> Vec<Topic> {

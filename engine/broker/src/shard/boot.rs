@@ -40,7 +40,7 @@ use crate::owners::cluster::Member;
 use crate::owners::cluster::start::{ClusterStart, MetadataStart};
 use crate::owners::metadata::controller::NodeMetadata;
 use crate::owners::metadata::log::MetadataLog;
-use crate::owners::replicas::lead;
+use crate::owners::replicas::{follow_expirations, lead};
 use crate::owners::scrubbing;
 use crate::policies::guards::restored_ends;
 use crate::shard::{Shard, ShardParts};
@@ -258,13 +258,11 @@ pub fn recover_shard(
         }
     };
     let known = facts.known_topics(&image, &metadata);
-    if let Some(expiration_ms) = image.producer_id_expiration_ms() {
-        store.set_producer_id_expiration_ms(expiration_ms);
-    }
+    follow_expirations(&mut store, image.shared());
     let images = (&image, &*metadata.certain_image(&image), &known);
     let mut recovered = facts.recover_partitions(core, images, &mut store, boot)?;
     recovered.replicas.unknown_topics = unknown_topics;
-    recovered.replicas.removals = start.map(|_| facts.plan_removals(boot));
+    recovered.replicas.removals = start.map(|_| facts.plan_removals(boot, &image));
     if let Some(cluster) = &facts.cluster {
         let (may_lack_metadata, unlisted) = facts.record_doubts(
             (core, boot),
@@ -353,6 +351,7 @@ impl BootFacts<'_> {
             tombstones.note(record, image);
             image.apply_at(offset, record);
         }
+        image.configure_shared_settings(&self.identity.config);
         let applied = Offset((metadata.first + metadata.committed as u64) as i64);
         let mut log = MetadataLog::new(start.log, applied, self.identity.cores);
         if start.is_copying {
@@ -365,8 +364,12 @@ impl BootFacts<'_> {
             // Data that no topic has may belong to one whose record is still to come.
             let certain = metadata.certain_image(image);
             let images = [&*certain, &self.known_topics(image, &metadata)];
-            let moved =
-                set_aside::set_moved_aside(boot, images, self.retention(), self.now.wall_ms);
+            let moved = set_aside::set_moved_aside(
+                boot,
+                images,
+                DeleteRetention::of(image),
+                self.now.wall_ms,
+            );
             let moved =
                 moved.map_err(|error| format!("partitions that have left this node: {error}"))?;
             moved.iter().for_each(report_moved);
@@ -418,10 +421,6 @@ impl BootFacts<'_> {
         metadata.restored = Vec::from_iter(restored.iter().map(|(_, entry)| entry.topic_id));
         node.restore(restored);
         Ok(())
-    }
-
-    fn retention(&self) -> DeleteRetention {
-        DeleteRetention::hours(self.identity.config.delete_retention_hours)
     }
 
     /// The image with all topics that may have data here: what is not committed of the metadata log may be
@@ -539,7 +538,7 @@ impl BootFacts<'_> {
             boot,
             image,
             tombstones,
-            (self.retention(), self.now.wall_ms),
+            (DeleteRetention::of(image), self.now.wall_ms),
             postponed,
         ) {
             Ok(moved) => moved.iter().for_each(report_moved),
@@ -551,8 +550,8 @@ impl BootFacts<'_> {
     }
 
     /// Core 0 removes deleted data when its time has come.
-    fn plan_removals(&self, boot: &dyn BootDisk) -> Removals {
-        let mut removals = Removals::new(self.retention());
+    fn plan_removals(&self, boot: &dyn BootDisk, image: &Image) -> Removals {
+        let mut removals = Removals::new(DeleteRetention::of(image));
         match set_aside::entries(boot) {
             Ok(entries) => entries
                 .into_iter()

@@ -73,6 +73,7 @@ impl Service for Shard {
         }
         owners.replicas.start(&mut cx);
         cx.notify(Event::Metadata(MetadataEvent::Applied));
+        owners.metadata.changes.publish_settings(&mut cx);
         owners
             .metadata
             .changes

@@ -63,6 +63,7 @@ pub(super) const COARSER: [(&str, &str); 4] = [
 
 pub(super) const REPLICATION_FACTOR: &str = "default.replication.factor";
 pub(super) const PRODUCER_ID_EXPIRATION: &str = "producer.id.expiration.ms";
+pub(super) const UNDO_HOURS: &str = "delete.retention.hours";
 pub(super) const REPLICA_SELECTOR: &str = "replica.selector.class";
 
 /// A key of the configuration file, with Kafka's name, type and meaning.
@@ -73,7 +74,7 @@ type FixedRow = (
     fn(&NodeConfig) -> String,
 );
 
-const FIXED: [FixedRow; 23] = [
+const FIXED: [FixedRow; 24] = [
     (
         "auto.create.topics.enable",
         ConfigType::Boolean,
@@ -94,6 +95,12 @@ const FIXED: [FixedRow; 23] = [
         ConfigType::Long,
         "Time after which an idle client connection is closed; -1 for never.",
         |node| node.connections_max_idle_ms.to_string(),
+    ),
+    (
+        UNDO_HOURS,
+        ConfigType::Int,
+        "How long the quarantine and the bucket keep deleted data, so that a deletion can be undone.",
+        |node| node.delete_retention_hours.to_string(),
     ),
     (
         "delete.topic.enable",

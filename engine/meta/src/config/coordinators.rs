@@ -36,12 +36,13 @@ pub(super) const KEYS: [BrokerKey; 3] = [
 ];
 
 impl Image {
-    /// The value of a broker key on this node: that set at run time, or else `at_start`.
+    /// The value of a broker key on this node: the shared one, that set at run time, or else `at_start`.
     #[must_use]
     pub fn number_in_force(&self, node: &NodeConfig, name: &str, at_start: i64) -> i64 {
-        self.dynamic()
-            .in_force(node.node_id, name)
-            .and_then(|it| it.parse().ok())
+        let at_run_time = || self.dynamic().in_force(node.node_id, name)?.parse().ok();
+        self.shared()
+            .number(name)
+            .or_else(at_run_time)
             .unwrap_or(at_start)
     }
 }

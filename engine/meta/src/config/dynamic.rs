@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use highwater_wire::SCRUB_REQUESTED;
 
-use super::broker::{PRODUCER_ID_EXPIRATION, REPLICA_SELECTOR, Setting, find};
+use super::broker::{REPLICA_SELECTOR, Setting, find};
 use super::{ReplicaSelector, TopicConfig};
 
 /// Whose brokers a layer is for.
@@ -73,12 +73,6 @@ impl DynamicConfig {
             }
         }
         config
-    }
-
-    /// `producer.id.expiration.ms`, where it was changed.
-    #[must_use]
-    pub fn producer_id_expiration_ms(&self, node_id: i32) -> Option<i64> {
-        self.in_force(node_id, PRODUCER_ID_EXPIRATION)?.parse().ok()
     }
 
     /// `replica.selector.class`, where it was changed.

@@ -1,8 +1,11 @@
 //! Reads the configuration of a node from all its layers, and remembers where each value comes from.
 //!
-//! Layers, later ones win: the shipped defaults, the file, `HIGHWATER_*` variables, `--set` and
-//! flags. Each value is taken by the type of its default, one key at a time, so that an error names
-//! the key and what is allowed, in the operator's words. Ranges are `node`'s.
+//! Layers, later ones win: the shipped defaults, those of the container [`image`], the file,
+//! `HIGHWATER_*` variables, `--set` and flags. Each value is taken by the type of its default, one key
+//! at a time, so that an error names the key and what is allowed, in the operator's words. Ranges are
+//! `node`'s.
+
+pub mod image;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +15,7 @@ use std::sync::LazyLock;
 use serde_json::Value;
 
 use super::node::{ConfigError, ConfigFile, DEFAULTS_TOML, NodeConfig};
-use super::{broker, file, kafka_names, listeners, tables, topic, units};
+use super::{broker, file, kafka_names, tables, topic, units};
 
 /// Variables that the command line tools read.
 const CLIENT_VARIABLES: [&str; 3] = [
@@ -20,9 +23,6 @@ const CLIENT_VARIABLES: [&str; 3] = [
     "HIGHWATER_COMMAND_CONFIG",
     "HIGHWATER_PROFILE",
 ];
-
-/// The container image's default for `HIGHWATER_LISTEN`. It has no effect beside a secure listener.
-const IMAGE_LISTEN: &str = "HIGHWATER_IMAGE_LISTEN";
 
 /// Names less alike than this are not offered as what was meant.
 const LIKENESS_MIN: f64 = 0.8;
@@ -68,6 +68,11 @@ pub type Origins = BTreeMap<String, Origin>;
 /// Where the value of a key of a broker or a topic, by Kafka's name, was written at the start.
 #[must_use]
 pub fn origin_word(origins: &Origins, kafka_name: &str) -> &'static str {
+    origin_of(origins, kafka_name).map_or("default", Origin::word)
+}
+
+/// As [`origin_word`]; `None` if the key was not written.
+pub(super) fn origin_of<'a>(origins: &'a Origins, kafka_name: &str) -> Option<&'a Origin> {
     let key = match (
         kafka_names::counterpart(kafka_name),
         broker::find(kafka_name),
@@ -76,7 +81,7 @@ pub fn origin_word(origins: &Origins, kafka_name: &str) -> &'static str {
         (None, Some(_)) => kafka_name.replace('.', "_"),
         (None, None) => format!("topic.{kafka_name}"),
     };
-    origins.get(&key).map_or("default", Origin::word)
+    origins.get(&key)
 }
 
 /// Values by key; those of topics are below `topic`, as texts.
@@ -193,8 +198,8 @@ pub(super) struct Layers {
     /// `HIGHWATER_*` variables that name no key.
     unknown_variables: Vec<String>,
     warnings: Vec<String>,
-    /// The value of [`IMAGE_LISTEN`].
-    image_listen: Option<String>,
+    /// The values of the container image's variables, by name.
+    image_variables: BTreeMap<String, String>,
 }
 
 impl Layers {
@@ -205,7 +210,7 @@ impl Layers {
             origins: Origins::new(),
             unknown_variables: Vec::new(),
             warnings: Vec::new(),
-            image_listen: None,
+            image_variables: BTreeMap::new(),
         }
     }
 
@@ -240,7 +245,9 @@ impl Layers {
                     origin: Origin::Variable(name),
                     line: None,
                 }),
-                VariableKey::Unknown if name == IMAGE_LISTEN => self.image_listen = Some(value),
+                VariableKey::Unknown if image::is_variable(&name) => {
+                    self.image_variables.insert(name, value);
+                }
                 VariableKey::Unknown => {
                     self.warnings.extend(kafka_variable_warning(&name));
                     self.unknown_variables.push(name);
@@ -311,24 +318,9 @@ impl Layers {
         Ok(())
     }
 
-    /// Whether a named listener has TLS or SASL.
-    fn has_secure_listener(&self) -> bool {
-        let is_plaintext = |listener: &Value| {
-            text_of(&listener["protocol"]).eq_ignore_ascii_case(listeners::PLAINTEXT)
-        };
-        let named = self.values.get("listener").and_then(Value::as_object);
-        named.is_some_and(|named| !named.values().all(is_plaintext))
-    }
-
     /// The configuration; its ranges are not checked.
     pub fn finish(mut self) -> Result<NodeConfig, ConfigError> {
-        if let Some(address) = self.image_listen.take()
-            && matches!(self.origins.get("listen"), None | Some(Origin::File(_)))
-            && !self.has_secure_listener()
-        {
-            let origin = Origin::Variable(IMAGE_LISTEN.to_owned());
-            self.put("listen", Value::String(address), &origin)?;
-        }
+        self.put_image_defaults()?;
         // Named listeners replace the default one, which is open.
         if self.values.contains_key("listener") && !self.origins.contains_key("listen") {
             self.values["listen"] = "".into();

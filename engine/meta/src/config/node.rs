@@ -24,7 +24,7 @@ use super::{advertised, log_level, replica_selector};
 pub const DEFAULTS_TOML: &str = include_str!("../../highwater.toml");
 
 /// Largest `delete_retention_hours`: ten years.
-const DELETE_RETENTION_HOURS_MAX: u64 = 87_600;
+pub(super) const DELETE_RETENTION_HOURS_MAX: u64 = 87_600;
 
 /// What a core does when idle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,8 +4,14 @@
 //! its own broker layer. A node's value is its run-time setting if it has one, else the published one.
 //! Every node then uses the safest value of all registered nodes. So a mistake on one node deletes
 //! nothing, and a rolling restart shortens a retention only when the last node has the new value.
+//!
+//! A standalone node publishes its values too, because a later start that omits a key reads them
+//! ([`omitted`]).
 
-use std::collections::BTreeMap;
+mod keys;
+mod omitted;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use highwater_base::NodeId;
@@ -13,9 +19,15 @@ use highwater_base::mutants::mutant;
 use highwater_membership::Cluster;
 use highwater_security::authorizer::MODE_KEY;
 
+use self::keys::{KEYS, OFFSETS_RETENTION, SharedKey};
+pub use self::omitted::Kept;
+use self::omitted::Memory;
 use super::broker::{
     self, BUILT_IN, DynamicConfig, Layer, PRODUCER_ID_EXPIRATION, REPLICATION_FACTOR, Setting,
+    UNDO_HOURS,
 };
+use super::layers::{Origin, origin_of};
+use super::node::DELETE_RETENTION_HOURS_MAX;
 use super::{NodeConfig, TopicConfig};
 use crate::change::{Change, ConfigChange, ConfigOperation, ConfigTarget};
 
@@ -32,51 +44,6 @@ pub(crate) const LISTENERS: &str = "listeners";
 /// The [`fingerprint`] of each of the first [`SUPER_USERS_MAX`] super users, because names can be long.
 pub(crate) const SUPER_USERS: &str = "super.users";
 const SUPER_USERS_MAX: usize = 100;
-const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
-const INT_MAX: &str = "2147483647";
-
-/// Which of several values of a key is the safest.
-#[derive(Clone, Copy, Debug)]
-enum Safest {
-    Largest,
-    /// A negative value means no limit; otherwise the largest.
-    Unlimited,
-    /// The key has two values.
-    Value(&'static str),
-    /// Each node keeps its own value, and a difference is only reported.
-    Neither,
-}
-
-impl Safest {
-    /// Higher is safer; `None` for a value that cannot be ranked.
-    fn rank(self, value: &str) -> Option<i64> {
-        match (self, value.parse().ok()) {
-            (Safest::Neither, _) => None,
-            (Safest::Value(safest), _) => Some((value == safest).into()),
-            (Safest::Unlimited, Some(..0)) => Some(i64::MAX),
-            (Safest::Unlimited | Safest::Largest, number) => number,
-        }
-    }
-}
-
-/// The shared keys by their broker names. The last column is the value in force until a second node's
-/// value is known: with it, nothing is deleted.
-const KEYS: [(&str, Safest, Option<&str>); 9] = [
-    (REPLICATION_FACTOR, Safest::Largest, None),
-    ("log.cleanup.policy", Safest::Value(""), None),
-    // Retention goes by the timestamps, but LogAppendTime overwrites the producer's for good.
-    ("log.message.timestamp.type", Safest::Neither, None),
-    ("log.retention.bytes", Safest::Unlimited, Some("-1")),
-    ("log.retention.ms", Safest::Unlimited, Some("-1")),
-    ("min.insync.replicas", Safest::Largest, None),
-    (OFFSETS_RETENTION, Safest::Largest, Some(INT_MAX)),
-    (PRODUCER_ID_EXPIRATION, Safest::Largest, Some(INT_MAX)),
-    (
-        "unclean.leader.election.enable",
-        Safest::Value("false"),
-        Some("false"),
-    ),
-];
 
 /// The replication factor that a default of 0 stands for. A cluster has several metadata voters only if
 /// it was founded with three nodes or grew to three, so a missing or removed node does not lower it.
@@ -114,6 +81,12 @@ pub struct SharedSettings {
     node: NodeId,
     /// What this process started with.
     own: Values,
+    /// The keys for which it was given no value. Their entries in `own` are the built-in defaults.
+    omitted: BTreeSet<&'static str>,
+    /// See [`Memory::may_lack_its_file`].
+    may_lack_its_file: bool,
+    /// The values that replace those defaults.
+    kept: Vec<Kept>,
     in_force: Values,
     differences: Vec<Difference>,
 }
@@ -122,9 +95,27 @@ fn broker_key(name: &str) -> &'static broker::BrokerKey {
     broker::find(name).expect("every shared key is a broker key")
 }
 
-fn values_at_start(node: &NodeConfig, topic_defaults: &TopicConfig) -> Values {
-    let value = |name| broker_key(name).at_start(node, topic_defaults).0;
-    KEYS.iter().map(|(name, ..)| (*name, value(name))).collect()
+/// The values of a start, and the keys that it omits.
+fn values_at_start(
+    node: &NodeConfig,
+    topic_defaults: &TopicConfig,
+) -> (Values, BTreeSet<&'static str>) {
+    let (mut values, mut omitted) = (Values::new(), BTreeSet::new());
+    for SharedKey { name, .. } in KEYS {
+        let (value, built_in) = broker_key(name).at_start(node, topic_defaults);
+        if value == built_in && origin_of(&node.origins, name).is_none() {
+            omitted.insert(name);
+        }
+        values.insert(name, value);
+    }
+    (values, omitted)
+}
+
+/// Another node may have published any number, and callers multiply the result.
+fn undo_hours(value: &str) -> u64 {
+    value.parse().map_or(DELETE_RETENTION_HOURS_MAX, |hours| {
+        DELETE_RETENTION_HOURS_MAX.min(hours)
+    })
 }
 
 /// A short hash of a principal. A collision only protects the credentials of one more user.
@@ -148,18 +139,32 @@ pub(crate) fn published<'a>(
 impl SharedSettings {
     /// Of a node with these topic defaults, and built-in values until [`Self::configure`].
     pub(crate) fn new(node: NodeId, topic_defaults: &TopicConfig) -> SharedSettings {
-        let own = values_at_start(&BUILT_IN, topic_defaults);
+        let (own, omitted) = values_at_start(&BUILT_IN, topic_defaults);
         SharedSettings {
             node,
             in_force: own.clone(),
             own,
+            omitted,
+            may_lack_its_file: false,
+            kept: Vec::new(),
             differences: Vec::new(),
         }
     }
 
     /// This process started with these values.
-    pub(crate) fn configure(&mut self, node: &NodeConfig, topic_defaults: &TopicConfig) {
-        self.own = values_at_start(node, topic_defaults);
+    pub(crate) fn configure(
+        &mut self,
+        node: &NodeConfig,
+        topic_defaults: &TopicConfig,
+        has_topics: bool,
+    ) {
+        (self.own, self.omitted) = values_at_start(node, topic_defaults);
+        let has_file = node
+            .origins
+            .values()
+            .any(|it| matches!(it, Origin::File(_)));
+        self.may_lack_its_file = has_topics && !has_file;
+
         self.own.insert(MODE_KEY, node.authorization_mode.clone());
         if !node.super_users.is_empty() {
             let all = node
@@ -183,34 +188,97 @@ impl SharedSettings {
 
     /// Computes the values in force. Returns whether one of them changed.
     pub(crate) fn resolve(&mut self, dynamic: &DynamicConfig, cluster: &Cluster) -> bool {
+        let memory = Memory {
+            node: self.node,
+            dynamic,
+            cluster,
+            may_lack_its_file: self.may_lack_its_file,
+        };
+        let omitted = KEYS.iter().filter(|key| self.omitted.contains(key.name));
+        let kept = omitted.filter_map(|key| memory.kept(key, &self.own[key.name]));
+        self.kept = kept.collect();
+
         let others = cluster.nodes().map(|it| it.incarnation.node);
         let others: Vec<NodeId> = others.filter(|node| *node != self.node).collect();
-        let mut in_force = Values::new();
-        self.differences.clear();
-        for (key, safest, while_unknown) in KEYS {
-            let at_start = self.own[key].as_str();
-            let own = dynamic.in_force(self.node.0, key).unwrap_or(at_start);
+        let (mut in_force, mut differences) = (Values::new(), Vec::new());
+        for SharedKey {
+            name: key,
+            safest,
+            while_unknown,
+        } in KEYS
+        {
+            let own = dynamic
+                .in_force(self.node.0, key)
+                .unwrap_or(self.own_value(key));
             let of_other = |node: &NodeId| {
                 let value = dynamic.in_force(node.0, key);
                 Some((*node, value.or_else(|| published(dynamic, *node, key))?))
             };
             let mut values: Vec<(NodeId, &str)> = others.iter().filter_map(of_other).collect();
+
             let is_unknown = values.is_empty() && !others.is_empty();
             let assumed = while_unknown.filter(|_| is_unknown && !mutant("B45"));
-            values.push((self.node, own));
-            values.sort();
             let candidates = values.iter().map(|(_, value)| *value).chain(assumed);
-            let candidates = candidates.filter(|value| safest.rank(value).is_some());
-            let chosen = candidates.max_by_key(|value| safest.rank(value));
-            let chosen = chosen.filter(|_| !mutant("B44")).unwrap_or(own);
-            in_force.insert(key, chosen.to_owned());
+            let chosen = candidates.fold(own, |chosen, other| safest.safer(chosen, other));
+            in_force.insert(key, if mutant("B44") { own } else { chosen }.to_owned());
+
             if values.iter().any(|(_, value)| *value != own) {
+                values.push((self.node, own));
+                values.sort();
                 let values = values.iter().map(|(node, it)| (*node, (*it).to_owned()));
                 let values = values.collect();
-                self.differences.push(Difference { key, values });
+                differences.push(Difference { key, values });
             }
         }
+
+        self.differences = differences;
         std::mem::replace(&mut self.in_force, in_force) != self.in_force
+    }
+
+    /// The value that this node was started with, or that it keeps instead of an omitted one.
+    fn own_value(&self, key: &str) -> &str {
+        self.kept_value(key).unwrap_or(&self.own[key])
+    }
+
+    /// The values that replace the defaults of keys which this node's configuration omits.
+    #[must_use]
+    pub fn kept(&self) -> &[Kept] {
+        &self.kept
+    }
+
+    /// The value in [`Self::kept`] for a broker key.
+    #[must_use]
+    pub fn kept_value(&self, key: &str) -> Option<&str> {
+        let kept = self.kept.iter().find(|kept| kept.key == key)?;
+        Some(&kept.value)
+    }
+
+    /// The shared keys whose values this start changes, each with the published value and the new one.
+    pub fn changes<'a>(&'a self, dynamic: &'a DynamicConfig) -> impl Iterator<Item = [&'a str; 3]> {
+        KEYS.iter().filter_map(|key| {
+            let (last, own) = (
+                published(dynamic, self.node, key.name)?,
+                self.own_value(key.name),
+            );
+            (last != own).then_some([key.name, last, own])
+        })
+    }
+
+    /// The number in force for a broker key, if that key is shared.
+    pub(crate) fn number(&self, key: &str) -> Option<i64> {
+        self.in_force.get(key)?.parse().ok()
+    }
+
+    /// The `delete_retention_hours` of the bucket, which belongs to all nodes.
+    #[must_use]
+    pub fn bucket_undo_hours(&self) -> u64 {
+        undo_hours(&self.in_force[UNDO_HOURS])
+    }
+
+    /// The `delete_retention_hours` of this node's quarantine. A node with a full disk can lower it alone.
+    #[must_use]
+    pub fn quarantine_hours(&self) -> u64 {
+        undo_hours(self.own_value(UNDO_HOURS))
     }
 
     /// Puts the values in force over this node's topic defaults.
@@ -227,10 +295,13 @@ impl SharedSettings {
     /// The change that publishes this node's values, unless the metadata already has them.
     #[must_use]
     pub fn publication(&self, dynamic: &DynamicConfig, metadata_voters: usize) -> Option<Change> {
-        let pairs = self
-            .own
-            .iter()
-            .map(|(key, value)| format!("{key}={value};"));
+        let is_assumed = |key| {
+            self.kept
+                .iter()
+                .any(|kept| kept.key == key && kept.is_assumed)
+        };
+        let keys = self.own.keys().filter(|key| !is_assumed(**key));
+        let pairs = keys.map(|key| format!("{key}={};", self.own_value(key)));
         let text = format!(
             "{}{METADATA_VOTERS}={metadata_voters}",
             pairs.collect::<String>()

@@ -16,7 +16,14 @@ impl Image {
     pub fn configure_node(&mut self, config: &NodeConfig) {
         self.security.file_mode = Some(Mode::named(&config.authorization_mode));
         self.tiers.has_bucket = !config.tier_url.is_empty();
-        self.shared.configure(config, &self.file_defaults);
+        self.configure_shared_settings(config);
+    }
+
+    /// The part of [`Image::configure_node`] that a startup needs before it removes any data.
+    pub fn configure_shared_settings(&mut self, config: &NodeConfig) {
+        let has_topics = !self.topics.is_empty();
+        self.shared
+            .configure(config, &self.file_defaults, has_topics);
         self.resolve_shared_settings();
     }
 

@@ -216,8 +216,8 @@ impl Changes {
         }
     }
 
-    /// Runs after each batch of metadata, so a failed publication is repeated under the next controller.
-    pub(super) fn publish_settings(&mut self, cx: &mut Context<'_>) {
+    /// Runs at startup and after each batch of metadata, so a failed publication is repeated.
+    pub(crate) fn publish_settings(&mut self, cx: &mut Context<'_>) {
         if let Some(change) = self.publication.begin(cx) {
             self.send(Pending::Publication, change, cx.out);
         }

@@ -1,9 +1,9 @@
-//! In a cluster, core 0 publishes this node's shared settings and logs where they differ from those of
-//! other nodes ([`highwater_meta::config::shared`]).
+//! Core 0 publishes this node's shared settings. It logs where they differ from those of other nodes, or
+//! from the node's configuration ([`highwater_meta::config::shared`]).
 
 use highwater_base::ErrorCode;
-use highwater_meta::config::shared::Difference;
-use highwater_meta::{Change, ChangeOutcome};
+use highwater_meta::config::shared::{Difference, Kept};
+use highwater_meta::{Change, ChangeOutcome, Image, METADATA_LEADER};
 
 use crate::parts::context::Context;
 
@@ -13,25 +13,60 @@ pub(super) struct Publication {
     /// The publication in flight: when it was requested, and at which version of the image.
     requested: Option<(u64, u64)>,
     logged: Vec<Difference>,
+    logged_kept: Vec<Kept>,
+    has_logged_changes: bool,
 }
 
 impl Publication {
     /// The change to request, if the metadata lack this node's settings.
     pub fn begin(&mut self, cx: &Context<'_>) -> Option<Change> {
-        let control = cx.core.control().filter(|_| !cx.core.is_joining())?;
-        let image = &cx.core.image;
-        if self.logged != image.shared().differences() {
-            self.logged = image.shared().differences().to_vec();
-            log_differences(&self.logged);
+        if cx.core.id != METADATA_LEADER || cx.core.is_joining() {
+            return None;
         }
+        let image = &cx.core.image;
+        self.log(image);
+
         if self.requested.is_some() {
             return None;
         }
-        let change = image
-            .shared()
-            .publication(image.dynamic(), control.voters().voters.len())?;
+        let voters = cx
+            .core
+            .control()
+            .map_or(0, |control| control.voters().voters.len());
+        let change = image.shared().publication(image.dynamic(), voters)?;
         self.requested = Some((cx.now.monotonic_ns, image.version()));
         Some(change)
+    }
+
+    /// Logs each fact about the shared settings once.
+    fn log(&mut self, image: &Image) {
+        let shared = image.shared();
+        if !std::mem::replace(&mut self.has_logged_changes, true) {
+            for [key, from, to] in shared.changes(image.dynamic()) {
+                tracing::info!(
+                    key,
+                    from,
+                    to,
+                    "this start changes a setting that decides what is kept"
+                );
+            }
+        }
+
+        if self.logged_kept != shared.kept() {
+            for kept in shared
+                .kept()
+                .iter()
+                .filter(|kept| !self.logged_kept.contains(kept))
+            {
+                tracing::warn!("{kept}");
+            }
+            self.logged_kept = shared.kept().to_vec();
+        }
+
+        if self.logged != shared.differences() {
+            self.logged = shared.differences().to_vec();
+            log_differences(&self.logged);
+        }
     }
 
     /// Returns whether repeating the publication at once can help: the metadata has changed meanwhile, or

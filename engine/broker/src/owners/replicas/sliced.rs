@@ -10,8 +10,8 @@ use highwater_meta::image::Effect;
 use highwater_store::LogId;
 
 use super::{
-    Replicas, apply_expirations, configure_log, known_topic, quarantine_entry, reconfigure, remove,
-    reports, write_note,
+    Replicas, configure_log, known_topic, quarantine_entry, reconfigure, remove, reports,
+    write_note,
 };
 use crate::base::partition_table::Owner;
 use crate::base::quarantine::Reason;
@@ -61,6 +61,7 @@ impl Replicas {
             // A record about nodes that changes a default applies at once.
             applied.changes_settings = false;
             follow_defaults(cx, backlog);
+            self.apply_expirations(cx);
 
             // All uploads have to stop at once, also those of the logs that wait for their slice.
             let is_read_only = cx.core.image.tiers.archive.standing.read_only.is_some();
@@ -178,7 +179,6 @@ fn follow_defaults(cx: &mut Context<'_>, backlog: &mut Backlog) {
     for topic in Vec::from_iter(at_once.cloned()) {
         reconfigure(cx, &topic);
     }
-    apply_expirations(cx);
     request_scrub(cx.core);
 }
 

@@ -115,7 +115,7 @@ fn forecast(core: &Core, log: LogId, proposal: Proposal, cut: Offset) -> Forecas
     let start = core.log_start(log);
     let new_start = cut.max(start);
 
-    let is_kept = core.node.config.delete_retention_hours > 0
+    let is_kept = core.image.shared().bucket_undo_hours() > 0
         && (matches!(proposal, Proposal::DeleteTopic) || core.tiers.settings(log).is_some());
     let uploaded_end = core
         .tiers

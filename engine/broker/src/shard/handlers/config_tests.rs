@@ -199,8 +199,13 @@ fn alter_configs_replaces_everything_that_was_changed_of_a_broker() {
     );
     for core in &node.cores {
         assert_eq!(
-            core.host.service.core.image.producer_id_expiration_ms(),
-            Some(60_000)
+            core.host
+                .service
+                .core
+                .image
+                .shared()
+                .producer_id_expiration_ms(),
+            60_000
         );
     }
 }

@@ -122,14 +122,13 @@ fn encode_resource(
     (requested, resource): (&RequestedResource<'_>, &Resource),
     slice: &mut Slice,
 ) -> Encoded {
-    let origins = &core.node.config.origins;
     let synonyms: Vec<_> = resource.entries.iter().map(Entry::synonyms).collect();
     let entries = resource.entries.iter().zip(&synonyms);
     let configs: Vec<_> = entries
         .map(|(entry, synonyms)| {
             let is_static = entry.source == SOURCE_STATIC_BROKER && !is_of_others(core, entry);
             DescribeConfigsResourceResult {
-                origin: is_static.then(|| origin_word(origins, &entry.name)),
+                origin: is_static.then(|| origin(core, &entry.name)),
                 ..entry.row(
                     synonyms,
                     options.include_synonyms,
@@ -285,7 +284,9 @@ fn broker_chain(core: &Core, key: &BrokerKey) -> Vec<(String, String, i8)> {
             Mode::Off.name().into(),
         )
     } else {
-        key.at_start(&core.node.config, core.image.file_defaults())
+        let (value, built_in) = key.at_start(&core.node.config, core.image.file_defaults());
+        let kept = core.image.shared().kept_value(key.name);
+        (kept.map_or(value, str::to_owned), built_in)
     };
     chain.extend(file_chain(key.name, at_start));
     if matches!(key.setting, Setting::ReplicationFactor) {
@@ -310,6 +311,15 @@ fn broker_entries(core: &Core, name: &str) -> Resource {
         })
         .chain([retention_hours(core)]);
     Resource::described(entries.chain(mode_conflict(core)).collect())
+}
+
+/// Where the node has the value of a broker key or a topic key from, in a word.
+fn origin(core: &Core, name: &str) -> &'static str {
+    let broker_name = broker::key_of_default(name).map_or(name, |key| key.name);
+    match core.image.shared().kept_value(broker_name) {
+        Some(_) => "kept",
+        None => origin_word(&core.node.config.origins, name),
+    }
 }
 
 /// Whether a value comes from the files of other nodes.

@@ -95,7 +95,7 @@ impl Rows for ExistingTopics {
         let response = InspectRestoreResponse {
             obstacle: obstacle.as_ref().map(|it| &it.message[..]),
             bucket_format: BUCKET_FORMAT,
-            delete_retention_ms: core.node.config.delete_retention_hours as i64 * 3_600_000,
+            delete_retention_ms: core.image.shared().bucket_undo_hours() as i64 * 3_600_000,
             nodes: Array::from(&nodes),
             existing_topics: Array::from(&existing),
             deleted_topics: Array::from(&deleted),

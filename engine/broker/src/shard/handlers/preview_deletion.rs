@@ -337,7 +337,7 @@ impl Rows for Plan {
         bytes: &mut Vec<u8>,
     ) -> Encoded {
         let rows = vec![PreviewedPartition::default(); count];
-        let undo_hours = core.node.config.delete_retention_hours as i64;
+        let undo_hours = core.image.shared().bucket_undo_hours() as i64;
         let response = PreviewDeletionResponse {
             error_code: self.error.as_ref().map_or(0, |error| as_code(error.code)),
             error_message: self.error.as_ref().map(|error| error.message.as_str()),

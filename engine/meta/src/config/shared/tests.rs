@@ -2,6 +2,7 @@ use highwater_base::{DiskId, TopicId};
 use highwater_membership::{Record, Registration};
 
 use super::*;
+use crate::config::node::ConfigFile;
 use crate::{Image, MetadataRecord};
 
 const TOPIC: TopicId = TopicId([1; 16]);
@@ -166,7 +167,7 @@ fn nothing_is_deleted_until_a_second_node_has_published() {
 }
 
 #[test]
-fn a_removed_node_stops_counting_and_a_snapshot_keeps_the_others() {
+fn a_removed_node_stops_counting_for_explicit_values_and_a_snapshot_keeps_the_others() {
     let mut log = Log::published();
     log.publish(3, &[("log.retention.ms", "-1")]);
     let from_snapshot = Log(log.image(1, &[]).snapshot());
@@ -175,9 +176,132 @@ fn a_removed_node_stops_counting_and_a_snapshot_keeps_the_others() {
         node_id: 3,
         registration: 3,
     });
-    let image = log.image(1, &[]);
+    let image = log.image(1, &[("log.retention.ms", "7d")]);
     assert_eq!(retention_ms(&image), WEEK_MS);
     assert_eq!(image.automatic_replication_factor(), 3);
+
+    // The removed node may have been the only one with the file.
+    assert_eq!(retention_ms(&log.image(1, &[])), -1);
+}
+
+/// Values that an omission must not replace. The other shared keys have the safest value as their default.
+const KEEPING: [(&str, &str); 13] = [
+    ("default.replication.factor", "5"),
+    ("delete.retention.hours", "720"),
+    ("group.share.delivery.count.limit", "100"),
+    ("log.cleaner.delete.retention.ms", "864000000"),
+    ("log.cleaner.max.compaction.lag.ms", "7200000"),
+    ("log.cleaner.min.compaction.lag.ms", "3600000"),
+    ("log.cleanup.policy", "compact"),
+    ("log.message.timestamp.type", "LogAppendTime"),
+    ("log.retention.ms", "-1"),
+    ("min.insync.replicas", "3"),
+    ("offsets.retention.minutes", "100000"),
+    ("producer.id.expiration.ms", "864000000"),
+    ("transactional.id.expiration.ms", "2000000000"),
+];
+
+#[test]
+fn nodes_that_all_lose_their_files_keep_every_value() {
+    let mut log = Log::new();
+    (1..=3).for_each(|node| log.publish(node, &KEEPING));
+
+    for node in 1..=3 {
+        let image = log.image(node, &[]);
+        for (key, value) in KEEPING {
+            assert_eq!(image.shared().in_force[key], value, "{key}");
+        }
+        assert_eq!(image.shared().kept().len(), KEEPING.len());
+        assert_eq!(image.shared().quarantine_hours(), 720);
+        assert_eq!(image.shared().publication(image.dynamic(), 3), None);
+    }
+}
+
+#[test]
+fn an_explicit_default_replaces_the_kept_value() {
+    for (key, value) in KEEPING {
+        let (built_in, _) = broker_key(key).at_start(&BUILT_IN, &TopicConfig::default());
+        let mut log = Log(Vec::new());
+        log.publish(1, &[(key, value)]);
+
+        let image = log.image(1, &[(key, &built_in)]);
+        assert_eq!(image.shared().in_force[key], built_in, "{key}");
+        assert_eq!(image.shared().kept(), []);
+    }
+}
+
+#[test]
+fn an_omission_returns_to_a_default_that_keeps_more() {
+    let keeping_less = [
+        ("default.replication.factor", "1"),
+        ("delete.retention.hours", "0"),
+        ("log.cleanup.policy", "compact,delete"),
+        ("log.retention.bytes", "1"),
+        ("log.retention.ms", "1"),
+        ("unclean.leader.election.enable", "true"),
+    ];
+    let mut log = Log(Vec::new());
+    log.publish(1, &keeping_less);
+
+    let built_in = Log(Vec::new()).image(1, &[]);
+    assert_eq!(
+        log.image(1, &[]).shared().in_force,
+        built_in.shared().in_force
+    );
+}
+
+#[test]
+fn nodes_use_the_cleanup_that_all_their_policies_allow() {
+    for (odd, others, expected) in [
+        ("delete", "compact", ""),
+        ("compact", "delete", ""),
+        ("compact,delete", "compact", "compact"),
+        ("compact,delete", "delete", "delete"),
+    ] {
+        let policy = |node| [("log.cleanup.policy", if node == 3 { odd } else { others })];
+        let mut log = Log::new();
+        (1..=3).for_each(|node| log.publish(node, &policy(node)));
+
+        for node in 1..=3 {
+            let image = log.image(node, &policy(node));
+            assert_eq!(image.shared().in_force["log.cleanup.policy"], expected);
+        }
+    }
+}
+
+#[test]
+fn one_node_empties_its_quarantine_but_not_the_bucket() {
+    let image = Log::published().image(2, &[("delete_retention_hours", "0")]);
+    assert_eq!(image.shared().quarantine_hours(), 0);
+    assert_eq!(image.shared().bucket_undo_hours(), 24);
+}
+
+#[test]
+fn a_directory_without_published_settings_keeps_its_records_until_it_has_a_file() {
+    let mut log = Log::new();
+    log.0.truncate(1);
+    let started_with = |log: &Log, text: &str| {
+        let file = ConfigFile {
+            path: "highwater.toml".into(),
+            text: text.to_owned(),
+        };
+        let config = NodeConfig::load(Some(&file), [], &[]).expect("valid");
+        let mut image = log.image(1, &[]);
+        image.configure_node(&config);
+        image
+    };
+
+    let image = started_with(&log, "");
+    assert_eq!(retention_ms(&image), -1);
+    let Some(Change::Configure { changes, .. }) = image.shared().publication(image.dynamic(), 0)
+    else {
+        panic!("the other settings are published");
+    };
+    let text = changes[0].operations[0].2.as_deref().expect("a value");
+    log.set(Some(1), &[(PUBLISHED, text)]);
+
+    assert_eq!(retention_ms(&started_with(&log, "")), -1);
+    assert_eq!(retention_ms(&started_with(&log, "cores = 1")), WEEK_MS);
 }
 
 #[test]
