@@ -23,7 +23,6 @@ x-container: &container
 
 x-node: &node
   <<: *container
-  command: [serve, --config, /etc/highwater/highwater.toml]
   environment:
     HIGHWATER_CORES: "1"
     HIGHWATER_PIN_CORES: "false"

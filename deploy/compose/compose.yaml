@@ -1,12 +1,10 @@
-# A cluster of three nodes; see docs/install.md.
+# A cluster of three nodes without security, so it publishes no port; see docs/install.md.
 # Other services connect to highwater-1:9092,highwater-2:9092,highwater-3:9092.
 x-node: &node
   image: highwater:0.4.0
   environment:
     HIGHWATER_CLUSTER_NAME: compose
     HIGHWATER_SEEDS: highwater-1,highwater-2,highwater-3
-    # Each node then advertises its name in the seeds.
-    HIGHWATER_ADVERTISED: ""
     HIGHWATER_CORES: "1"
     HIGHWATER_PIN_CORES: "false"
   user: "65532:65532"
@@ -28,7 +26,7 @@ services:
   highwater-1:
     <<: *node
     volumes: ["data-1:/var/lib/highwater"]
-    # For the console at http://localhost:9644/:
+    # For the console at http://localhost:9644/. Without 127.0.0.1, Docker publishes it to all machines.
     # ports: ["127.0.0.1:9644:9644"]
   highwater-2:
     <<: *node

@@ -21,13 +21,16 @@ from packager.archives import a_record_comes_back
 
 USER = 65532
 DATA_DIR = "/var/lib/highwater"
+# The image must not contain this directory: the node takes its existence for a mount.
+CONFIG_DIR = "/etc/highwater"
+# Unlike a key's own variable, HIGHWATER_IMAGE_KEY ranks below the file.
 ENVIRONMENT = {
     "PATH": "/usr/bin",
-    "HIGHWATER_DATA_DIR": DATA_DIR,
-    # Unlike HIGHWATER_LISTEN, it opens no plaintext listener beside a secure one.
+    "HIGHWATER_IMAGE_CONFIG": f"{CONFIG_DIR}/highwater.toml",
+    "HIGHWATER_IMAGE_DATA_DIR": DATA_DIR,
     "HIGHWATER_IMAGE_LISTEN": "0.0.0.0:9092",
-    "HIGHWATER_OPS_LISTEN": "0.0.0.0:9644",
-    "HIGHWATER_ADVERTISED": "127.0.0.1:9092",
+    "HIGHWATER_IMAGE_OPS_LISTEN": "0.0.0.0:9644",
+    "HIGHWATER_IMAGE_ADVERTISED": "127.0.0.1",
 }
 
 
@@ -48,8 +51,8 @@ def pack(built, work, output):
     run(["umoci", "repack", "--image", image, bundle])
     settings = [
         ("user", f"{USER}:{USER}"), ("entrypoint", "/usr/bin/highwater"), ("cmd", "serve"),
+        # Without the peer port, which `docker run -P` would publish too.
         ("volume", DATA_DIR), ("exposedports", "9092/tcp"), ("exposedports", "9644/tcp"),
-        ("exposedports", "9093/tcp"), ("exposedports", "9093/udp"),
         ("label", f"org.opencontainers.image.version={VERSION}"),
         ("label", "org.opencontainers.image.licenses=Apache-2.0"),
         *(("env", f"{name}={value}") for name, value in ENVIRONMENT.items()),
@@ -86,9 +89,8 @@ def configure(bundle, chart, volume, ports):
     variables |= {
         "HIGHWATER_CORES": limits["cpu"],
         "HIGHWATER_PIN_CORES": "false",
-        "HIGHWATER_LISTEN": f"0.0.0.0:{ports[0]}",
-        "HIGHWATER_ADVERTISED": f"127.0.0.1:{ports[0]}",
-        "HIGHWATER_OPS_LISTEN": f"0.0.0.0:{ports[1]}",
+        "HIGHWATER_LISTEN": f"127.0.0.1:{ports[0]}",
+        "HIGHWATER_OPS_LISTEN": f"127.0.0.1:{ports[1]}",
     }
     config["process"] |= {
         "env": [f"{name}={value}" for name, value in variables.items()],

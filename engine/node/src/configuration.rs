@@ -1,5 +1,7 @@
 //! The configuration of a node as the machine has it: its file, the environment, addresses that resolve.
 
+mod image;
+
 use std::ffi::OsString;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
@@ -11,13 +13,25 @@ use highwater_meta::config::cluster::PEER_PORT;
 use highwater_meta::config::node::{LISTEN_ALLOWED, OPS_LISTEN_ALLOWED};
 use highwater_meta::config::{ConfigError, ConfigFile, NodeConfig};
 
-/// Reads all layers: the file, if one is named, the environment, and `sets` of the command line.
+/// Reads all layers: the file, the environment, and `sets` of the command line. If no file is named,
+/// the container image reads the mounted one.
 ///
 /// # Errors
-/// A file that cannot be read, or what [`NodeConfig::load`] refuses.
+/// A file that cannot be read, a mount that the node would ignore, or what [`NodeConfig::load`] refuses.
 pub fn load(file: Option<&Path>, sets: &[(String, String)]) -> Result<NodeConfig, ConfigError> {
+    let mount = match file {
+        Some(_) => None,
+        None => image::ConfigMount::find()?,
+    };
+    let file = file.or_else(|| mount.as_ref()?.file());
     let file = file.map(read).transpose()?;
-    of_layers(file.as_ref(), variables(), sets)
+    let config = of_layers(file.as_ref(), variables(), sets)?;
+
+    if let Some(mount) = &mount {
+        mount.check_is_used(&config)?;
+    }
+    image::check_volume_is_used(&config)?;
+    Ok(config)
 }
 
 /// [`NodeConfig::load`], with the default port in a flag's `listen`, and with `~` in paths expanded.

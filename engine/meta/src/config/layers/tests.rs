@@ -281,30 +281,3 @@ fn what_copying_and_pasting_leaves_is_named() {
     }
     assert!(load_file("\n").expect("valid").warnings[0].contains("is empty"));
 }
-
-#[test]
-fn the_image_opens_its_listener_unless_another_one_is_secure() {
-    const OF_IMAGE: &str = "0.0.0.0:9092";
-    const OWN: &str = "10.0.0.1:9092";
-    let listen = |text: &str, variable: Option<&str>| {
-        let file = ConfigFile {
-            path: "highwater.toml".into(),
-            text: text.to_owned(),
-        };
-        let mut variables = Vec::from_iter(variable.map(|it| pair("HIGHWATER_LISTEN", it)));
-        variables.push(pair(IMAGE_LISTEN, OF_IMAGE));
-        let config = NodeConfig::load(Some(&file), variables, &[]).expect("valid");
-        assert!(config.unknown_variables.is_empty());
-        config.listen
-    };
-    let own = format!("listen = '{OWN}'\n");
-    let open = "[listener.OTHER]\naddress = '0.0.0.0:9094'\nprotocol = 'PLAINTEXT'\n";
-    let secure = open.replace("PLAINTEXT", "SASL_PLAINTEXT");
-    assert_eq!(listen("", None), OF_IMAGE);
-    assert_eq!(listen(&own, None), OF_IMAGE);
-    assert_eq!(listen(open, None), OF_IMAGE);
-    assert_eq!(listen("", Some(OWN)), OWN);
-    assert_eq!(listen(&secure, None), "");
-    assert_eq!(listen(&secure, Some(OWN)), OWN);
-    assert_eq!(listen(&format!("{own}{secure}"), None), OWN);
-}
