@@ -22,6 +22,9 @@ config:
   # True is better where the kubelet's CPU manager is static, and the cores are the pod's own.
   pin_cores: false
 
+# An upgrade that omits a setting of retention or security is rejected, unless its name is in this list.
+removeSettings: []
+
 # True leaves out the job that checks the node's settings before an upgrade.
 skipSettingsCheck: false
 
@@ -45,6 +48,8 @@ security:
   enabled: false
   # The first user, who is a super user.
   admin: admin
+  # True allows hostNetwork and `external` although a port needs no login. Only for use behind a firewall.
+  exposeWithoutLogin: false
   # Without it, the secrets NAME-0, NAME-1 and so on hold the directories of `highwater security init`.
   certManager:
     enabled: false
@@ -52,6 +57,13 @@ security:
     issuerRef: {}
     # False if you provide the secret NAME-admin.
     createAdminSecret: true
+
+# Only the nodes reach the peer port. It takes a network plugin that enforces policies.
+networkPolicy:
+  enabled: true
+  # Who reaches the other ports: "namespace", "all", "none" (left to your own policies), or a list like the
+  # `from` of a NetworkPolicy. null = as installed, or else "namespace" without security and "all" with it.
+  clients: null
 
 # A SASL_SSL listener for clients outside Kubernetes, with a load balancer for each pod.
 external:
@@ -76,6 +88,8 @@ monitoring:
   # What your Prometheus selects.
   labels: {}
   interval: 15s
+  # The namespace of Prometheus, which the network policy then admits to port 9644.
+  namespace: ""
   # With security: a secret with the `username` and `password` that Prometheus logs in with.
   loginSecret: ""
 
@@ -83,7 +97,8 @@ monitoring:
 minReadySeconds: 35
 # False lets pods share a machine, which is only for tests.
 onePodPerMachine: true
-# True gives the nodes their machine's network. The Restricted and Baseline security standards forbid it.
+# True gives the nodes their machine's network, and so needs `security`. The Restricted and Baseline
+# security standards forbid it.
 hostNetwork: false
 # The user and group of all pods. "assigned" leaves both to the platform, as OpenShift requires.
 userId: 65532

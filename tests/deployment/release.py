@@ -29,6 +29,15 @@ PODS = [f"highwater-{index}" for index in range(3)]
 OUTSIDE = ",".join(f"{pod}.{DOMAIN}:9095" for pod in PODS)
 
 
+def chart_at(commit: str, directory: Path) -> Path:
+    """Unpacks the chart of an earlier release."""
+    archive = directory / "chart.tar"
+    paths = ("deploy/chart", "deploy/monitoring")
+    packages.run(["git", "archive", "--output", archive, commit, *paths], cwd=ROOT)
+    packages.run(["tar", "--extract", "--file", archive], cwd=directory)
+    return directory / paths[0]
+
+
 class Release:
     def __init__(self, binary: Path, kubelet: Kubelet) -> None:
         self.binary, self.kubelet, self.api = binary, kubelet, kubelet.api

@@ -7,9 +7,8 @@ import pytest
 
 from deployment import tools
 from deployment.kubelet import DOMAIN
-from deployment.release import PAUSE_S, PODS, QUICK, SECURE
-from kit import commands, kubernetes, packages
-from kit.binary import ROOT
+from deployment.release import PAUSE_S, PODS, QUICK, SECURE, chart_at
+from kit import commands, kubernetes
 from kit.kubernetes import CORE
 from kit.waiting import until
 from packager import VERSION
@@ -33,11 +32,8 @@ LONG_AGO = "2020-01-01T00:00:00Z"
 
 def install_last_chart(it, directory):
     """The chart of the last release, with today's image."""
-    archive = directory / "last.tar"
-    paths = ("deploy/chart", "deploy/monitoring")
-    packages.run(["git", "archive", "--output", archive, LAST_CHART.name, *paths], cwd=ROOT)
-    packages.run(["tar", "--extract", "--file", archive], cwd=directory)
-    it.api.helm("install", "highwater", directory / paths[0], f"--set={QUICK},image.tag={VERSION}")
+    chart = chart_at(LAST_CHART.name, directory)
+    it.api.helm("install", "highwater", chart, f"--set={QUICK},image.tag={VERSION}")
     it.settle(3)
 
 

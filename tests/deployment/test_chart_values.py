@@ -5,7 +5,8 @@ import re
 import pytest
 import yaml
 
-from deployment import tools
+from deployment import network_policy, tools
+from deployment.network_policy import Source
 from deployment.release import MANAGED, SECURE
 from kit import commands, packages
 from kit.binary import ROOT
@@ -52,6 +53,9 @@ def test_wrong_values_are_rejected():
         f"{SECURE},external.firstNodePort=32766": "within 30000",
         f"{SECURE},external.firstNodePort=9095": "within 30000",
         f"{NODE_PORTS},external.sourceRanges={{10.0.0.0/8}}": "does not protect",
+        "networkPolicy.clients=everyone": "clients",
+        "monitoring.enabled=true": "monitoring.namespace",
+        f"{SECURE},hostNetwork=true,networkPolicy.clients=namespace": "no effect",
     }.items():
         assert words in commands.output(HELM, "template", CHART, "--set", values, code=1), values
 
@@ -125,6 +129,87 @@ def test_without_a_cpu_limit_the_request_gives_the_cores(none):
 
 
 def test_only_the_nodes_get_the_network_of_their_machine():
-    specs = {name: it["spec"] for name, it in pods(render("--set=hostNetwork=true")).items()}
+    objects = render("--set=hostNetwork=true,security.enabled=true")
+    specs = {name: it["spec"] for name, it in pods(objects).items()}
     assert [name for name, spec in specs.items() if spec.get("hostNetwork")] == ["hw"]
     assert specs["hw"]["dnsPolicy"] == "ClusterFirstWithHostNet"
+
+
+@pytest.mark.parametrize(("values", "words"), [
+    ("hostNetwork=true", "security.enabled is false"),
+    (f"{SECURE},hostNetwork=true,config.listen=0.0.0.0:9092", "listen"),
+    (f"{SECURE},hostNetwork=true,config.peer_tls=accept", "peer_tls is accept"),
+    (f"{SECURE},hostNetwork=true,config.ops_login=false", "ops_login"),
+    ((f"{SECURE},hostNetwork=true,extraEnv[0].name=HIGHWATER_LISTENER_OWN_PROTOCOL,"
+      "extraEnv[0].value=SSL"), "listener OWN"),
+    (rf"{SECURE},config.listener\.OUTSIDE\.protocol=PLAINTEXT", "listener OUTSIDE"),
+    (rf"{NODE_PORTS},config.listener\.OUTSIDE\.protocol=PLAINTEXT", "listener OUTSIDE"),
+])
+def test_a_port_without_a_login_leaves_kubernetes_only_on_request(values, words):
+    assert words in commands.output(HELM, "template", CHART, "--set", values, code=1)
+    assert ("StatefulSet", "hw") in render(f"--set={values},security.exposeWithoutLogin=true")
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_the_defaults_set_no_key_that_opens_a_node_or_deletes(replicas):
+    container = node(render(f"--set=replicas={replicas}"))
+    keys = {it.split("=")[1] for it in container["args"] if it.startswith("--set=")}
+    of_members = {"cluster_name", "seeds", "peer_address"} if replicas > 1 else set()
+    assert keys == {"advertised", "ops_hosts", "pin_cores"} | of_members
+    variables = {it["name"] for it in container["env"]}
+    assert variables == {"POD", "HIGHWATER_CORES", "HIGHWATER_IMAGE_CONFIG"}
+
+
+@pytest.mark.parametrize(("protocol", "stays"), [("PLAINTEXT", True), ("SASL_PLAINTEXT", False)])
+def test_the_open_port_stays_only_beside_open_listeners(protocol, stays):
+    arguments = node(render(rf"--set=config.listener\.OWN\.protocol={protocol}"))["args"]
+    assert ("--set=listen=0.0.0.0:9092" in arguments) == stays
+
+
+def reachable(objects, source):
+    return network_policy.reachable(objects["NetworkPolicy", "hw-nodes"], source)
+
+
+@pytest.mark.parametrize("values", [
+    "replicas=3", SECURE, "networkPolicy.clients=all", "networkPolicy.clients=none",
+    "networkPolicy.clients[0].podSelector.matchLabels.app=shop",
+])
+def test_only_the_nodes_reach_the_peer_port(values):
+    objects = render(f"--set={values}")
+    nodes, updater = (pods(objects)[it]["metadata"]["labels"] for it in ("hw", "hw-updater"))
+    selector = objects["NetworkPolicy", "hw-nodes"]["spec"]["podSelector"]
+    assert network_policy.selects(selector, nodes)
+    assert reachable(objects, Source(nodes)) >= network_policy.PEER_PORTS
+    assert "9644/TCP" in reachable(objects, Source(updater))
+
+    other_release = nodes | {"app.kubernetes.io/instance": "other"}
+    for source in (Source(updater), Source({"app": "shop"}), Source(other_release),
+                   Source(nodes, "elsewhere")):
+        assert not reachable(objects, source) & network_policy.PEER_PORTS, source
+
+
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_an_open_release_admits_only_its_namespace(replicas):
+    objects = render(f"--set=replicas={replicas}")
+    assert reachable(objects, Source({})) >= {"9092/TCP", "9644/TCP"}
+    assert reachable(objects, Source({}, "elsewhere")) == set()
+
+
+def test_prometheus_reaches_only_the_http_port():
+    objects = render("--set=monitoring.enabled=true,monitoring.namespace=metrics")
+    assert reachable(objects, Source({}, "metrics")) == {"9644/TCP"}
+    assert reachable(objects, Source({}, "elsewhere")) == set()
+
+
+def test_a_secure_release_admits_all_clients_unless_they_are_listed():
+    stranger = Source({}, "elsewhere")
+    assert reachable(render(f"--set={SECURE}"), stranger) >= {"9094/TCP", "9095/TCP", "9644/TCP"}
+    limited = render(f"--set={SECURE},networkPolicy.clients=namespace")
+    assert reachable(limited, stranger) == {"9095/TCP"}
+
+
+@pytest.mark.parametrize("values", [
+    "networkPolicy.enabled=false", f"{SECURE},hostNetwork=true", f"{SECURE},replicas=1",
+])
+def test_no_policy_is_made_where_it_could_close_nothing(values):
+    assert ("NetworkPolicy", "hw-nodes") not in render(f"--set={values}")

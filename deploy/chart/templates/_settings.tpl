@@ -27,6 +27,9 @@ listener.SECURE.advertised: {{ $host }}
 listener.SECURE.protocol: SASL_SSL
 {{- else }}
 advertised: {{ $host }}:9092
+{{- if include "highwater.addsOnlyPlaintext" . }}
+listen: 0.0.0.0:9092
+{{- end }}
 {{- end }}
 {{- if hasKey (include "highwater.volumes" . | fromJson) "journal" }}
 journal_dir: /var/lib/highwater-journal
@@ -34,6 +37,21 @@ journal_dir: /var/lib/highwater-journal
 {{- if and .Values.external.enabled (not (include "highwater.hasNodePorts" .)) }}
 {{ include "highwater.outside" (list . "$(POD)" .Values.external.port) }}
 {{- end }}
+{{- end }}
+
+{{- /*
+Not empty if the values add listeners, and all of them are as open as port 9092. A named listener turns
+that port off, but the service and the jobs use it.
+*/}}
+{{- define "highwater.addsOnlyPlaintext" }}
+{{- $own := include "highwater.settingsWith" (list . dict) | fromJson }}
+{{- $protocols := list }}
+{{- range $key, $setting := $own }}
+{{- if regexMatch "^listener_.+_protocol$" $key }}
+{{- $protocols = append $protocols (upper $setting.value) }}
+{{- end }}
+{{- end }}
+{{- if and $protocols (not (without $protocols "PLAINTEXT")) (not (pick $own "listen" "listener_plaintext_protocol")) }}true{{ end }}
 {{- end }}
 
 {{- /* Not empty if each pod advertises a port of its own, which the pods' one template cannot express. */}}

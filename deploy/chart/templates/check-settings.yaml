@@ -37,6 +37,7 @@ spec:
             {{- include "highwater.arguments" (list . $settings) | trim | nindent 12 }}
           env:
             - {name: POD, value: {{ $pod }}}
+            - {name: HIGHWATER_IMAGE_CONFIG, value: ""}
             - {name: HIGHWATER_CORES, value: "{{ include "highwater.number" $cpu | float64 | ceil }}"}
             {{- range .Values.extraEnv }}
             - {{ toJson . }}

@@ -13,6 +13,7 @@ metadata:
   labels: {{ $selector }}
   annotations:
     highwater/identity: {{ include "highwater.identity" . }}
+    highwater/access: {{ include "highwater.access" . | quote }}
     highwater/replicas: {{ include "highwater.replicas" . | quote }}
     {{- range $name, $volume := $volumes }}
     highwater/size-{{ $name }}: {{ $volume.size }}
@@ -59,6 +60,8 @@ spec:
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # Each pod has a file of its own, so commands in the pod must not expect the image's.
+            - {name: HIGHWATER_IMAGE_CONFIG, value: ""}
             - name: HIGHWATER_CORES
               valueFrom: {resourceFieldRef: {resource: {{ include "highwater.cpuResource" . }}.cpu}}
             {{- if .Values.racks.fromZones }}
