@@ -80,7 +80,9 @@ class Kubelet(threading.Thread):
                 return str(pod["spec"]["containers"][0]["resources"][kind][name])
             case {"secretKeyRef": {"name": name, "key": key}}:
                 return secret(self.api, name)[key]
-        return str(variable["value"])
+        assert "valueFrom" not in variable, variable
+        # The API server leaves out an empty value.
+        return str(variable.get("value", ""))
 
     def claimed(self, name: str) -> Path:
         """The directory of a volume claim."""

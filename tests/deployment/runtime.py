@@ -109,6 +109,11 @@ class Runtime:
         member.mounts[DATA_DIR] = volume
         return Container(self._command(member, profile), member.names[0])
 
+    def unmount(self, member: Member, path: str) -> None:
+        """Also removes the mount point, which runc leaves in the root that all containers share."""
+        del member.mounts[path]
+        (self.root / path.lstrip("/")).rmdir()
+
     def output(self, member: Member, *words: str) -> str:
         """Runs a container with this command to its end."""
         member = replace(member, command=list(words))

@@ -23,12 +23,13 @@ import yaml
 from deployment import seccomp, secure_use, tools
 from deployment.runtime import Container, Member, Runtime, get
 from deployment.systemd_host import booted
-from kit import environments, packages
+from kit import commands, environments, packages
+from kit.binary import ROOT
 from kit.hosts import Hosts
 from kit.seeded import Node, SeededCluster
 from kit.waiting import until
 from packager import COMPOSE, VERSION, archives, debian
-from packager.image import DATA_DIR, USER
+from packager.image import CONFIG_DIR, DATA_DIR, USER
 from packager.system_files import CA_BUNDLE
 
 pytestmark = pytest.mark.gate
@@ -91,6 +92,59 @@ def test_standalone_image(runtime: Runtime, directory: Path) -> None:
             node.run("highwater", "topic", "delete", "t", "--yes")
     authorities = ssl.create_default_context(cafile=runtime.root / CA_BUNDLE).get_ca_certs()
     assert "ISRG Root X1" in str(authorities), "the image lacks the public CAs"
+
+
+@pytest.mark.needs(*tools.HOSTS, *tools.IMAGE)
+def test_the_image_follows_a_mounted_file(runtime: Runtime, directory: Path) -> None:
+    mount = directory / "mount"
+    mount.mkdir()
+    member = Member(["alone"], {"HIGHWATER_CORES": "1"}, mounts={CONFIG_DIR: mount})
+    login = '[listener.OWN]\naddress = "0.0.0.0:9094"\nprotocol = "SASL_PLAINTEXT"'
+    for number, (text, expected) in enumerate({
+        'listen = "127.0.0.1:9092"': {"127.0.0.1:9092", "127.0.0.1:9644"},
+        f'ops_listen = ""\n{login}': {"0.0.0.0:9094"},
+    }.items()):
+        (mount / "highwater.toml").write_text(text)
+        with runtime.start(member, directory / str(number), seccomp.STRICT_PROFILE) as node:
+            node.logs("ready on")
+            assert secure_use.listening("alone") == expected, text
+
+    (mount / "highwater.toml").rename(mount / "highwater.conf")
+    with pytest.raises(AssertionError, match="highwater.toml does not exist"):
+        runtime.output(member, "serve")
+
+
+def manual_commands(beginning: str) -> list[str]:
+    text = (ROOT / "docs/install.md").read_text().replace("\\\n", "")
+    return re.findall(rf"(?m)^{beginning} (.*)", text)
+
+
+@pytest.mark.middle
+def test_only_a_secure_port_is_published_to_other_machines() -> None:
+    published = [re.findall(r"-p (\S+)", it) for it in manual_commands("docker run")]
+    for file in COMPOSE.glob("*.yaml"):
+        services = yaml.safe_load(file.read_text())["services"].values()
+        published += [it.get("ports", []) for it in services]
+    public = {it for ports in published for it in ports if not it.startswith("127.0.0.1:")}
+    assert public == {"9094:9094"}
+
+
+@pytest.mark.needs(*tools.HOSTS, *tools.IMAGE)
+def test_secure_standalone_image(args: Namespace, runtime: Runtime, directory: Path) -> None:
+    """The steps of docs/install.md, and then a `docker run` that forgets the mount."""
+    (init,), (chown,) = manual_commands("highwater security"), manual_commands("sudo")
+    commands.output(args.binary, "security", *init.split(), "--no-profile", cwd=directory)
+    packages.run(chown.split(), cwd=directory)
+    member = Member(["n1"], {"HIGHWATER_CORES": "1"}, [], {CONFIG_DIR: directory / "secure/node-1"})
+    with runtime.start(member, directory / "records", seccomp.STRICT_PROFILE) as node:
+        node.logs("ready on")
+        assert secure_use.listening("n1") == {"0.0.0.0:9094", "0.0.0.0:9644"}
+        login = f"--command-config={directory}/secure/admin.kcat.conf"
+        commands.output(args.binary, "topic", "create", "t", login)
+
+    runtime.unmount(member, CONFIG_DIR)
+    with pytest.raises(AssertionError, match="allow_anonymous"):
+        runtime.output(member, "serve")
 
 
 def compose_services(name: str) -> Any:
@@ -156,6 +210,11 @@ def test_secure_compose(args: Namespace, runtime: Runtime, directory: Path) -> N
         admin("topic", "describe", "t")
         for node in cluster.nodes.values():
             node.stop()
+
+        # A node that has lost its mount does not serve its volume to everyone.
+        runtime.unmount(members[0], CONFIG_DIR)
+        with pytest.raises(AssertionError, match="allow_anonymous"):
+            runtime.output(members[0], "serve")
 
 
 @pytest.mark.needs(*tools.HOSTS, *tools.DEBIAN)
