@@ -23,6 +23,7 @@ config:
   pin_cores: false
 
 # An upgrade that omits a setting of retention or security is rejected, unless its name is in this list.
+# It is for the keys of a listener or feature that you remove. Give any other key its new value.
 removeSettings: []
 
 # True leaves out the job that checks the node's settings before an upgrade.

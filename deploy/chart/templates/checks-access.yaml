@@ -56,5 +56,5 @@
 {{- $omitted = without $omitted . }}
 {{- end }}
 {{- if $omitted }}
-{{- fail (printf "this upgrade omits settings that protect the release's records: %s. Pass them again, as --reuse-values does, or remove them with --set 'removeSettings={%s}'" (join ", " $omitted) (join "," $omitted)) }}
+{{- fail (printf "this upgrade omits settings that protect the release's records: %s. Pass them again, as --reuse-values does, or give each a new value. If one belongs to a listener or feature that you remove, list it in removeSettings" (join ", " $omitted)) }}
 {{- end }}
