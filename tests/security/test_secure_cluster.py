@@ -27,6 +27,12 @@ def peer_files(files: Path) -> list[str]:
     return [f"peer_{key}_file={files / name}" for key, name in PEER_FILES.items()]
 
 
+def restart(cluster: Any, node: int) -> None:
+    cluster[node].stop()
+    cluster.start_again([node])
+    procedures.wait_until_whole_except(cluster, {"peer-port-open"})
+
+
 def add_listener(cluster: Any, site: Site, node: int) -> None:
     files = site.directory / f"node-{node}"
     cluster[node].sets += [
@@ -34,7 +40,7 @@ def add_listener(cluster: Any, site: Site, node: int) -> None:
         f"tls_cert_file={files}/server.pem", f"tls_key_file={files}/server.pem",
         f"first_user_file={files}/first-user.json", "super_users=User:admin",
     ]
-    procedures.restart(cluster, node)
+    restart(cluster, node)
 
 
 def test_a_half_secured_cluster_cannot_enforce(args: Namespace, path: Path) -> None:
@@ -50,7 +56,8 @@ def test_a_half_secured_cluster_cannot_enforce(args: Namespace, path: Path) -> N
             assert "peer_tls" in site.admin(*MODE, "authorization.mode=enforce", code=1)
             for node, it in cluster.nodes.items():
                 it.sets += [f"peer_tls={step}", *peer_files(site.directory / f"node-{node}")]
-                procedures.restart(cluster, node)
+                restart(cluster, node)
+        procedures.wait_until_whole(cluster)
         site.admin(*MODE, "authorization.mode=enforce")
 
 

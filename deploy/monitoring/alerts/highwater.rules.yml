@@ -356,6 +356,7 @@ groups:
         # The warnings and critical conditions that have no alert of their own.
         expr: >
           highwater_health_condition{condition=~"voters-in-one-rack|voter-never-joined|node-rejected"} > 0
+          or highwater_health_condition{condition=~"peer-port-open|listeners-open|protections-omitted"} > 0
           or highwater_health_condition{condition=~"healing-held-back|healing-without-leader|healing-without-space"} > 0
           or highwater_health_condition{condition=~"replacement-unfinished|internal-topics-under-replicated"} > 0
           or highwater_health_condition{condition=~"dead-letters-waiting|transactions-corrupt|no-memory-for-appends"} > 0

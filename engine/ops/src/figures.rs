@@ -260,6 +260,9 @@ pub struct CoreFigures {
     /// On core 0: the largest ones of each resource, in descending order.
     pub holders: Vec<Holder>,
     pub authorization: crate::access::ModeFigures,
+    /// Shown as health conditions.
+    #[serde(skip)]
+    pub exposure: crate::health::Exposure,
     pub security: crate::access::SecurityCounts,
     pub requests: Vec<ApiRequests>,
     pub connections: u64,

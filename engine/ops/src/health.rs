@@ -18,6 +18,7 @@ use highwater_health::{Condition, NAMES_MAX, Severity};
 
 use self::history::{Counters, Trends};
 pub use self::history::{History, SAMPLE_INTERVAL};
+pub use self::security::Exposure;
 use crate::collect::{self, Cores, Silent, Topics};
 use crate::figures::{
     Answer, ClusterFigures, CoreFigures, DamageFigures, Distribution, LADDER_NS, Question,

@@ -13,8 +13,10 @@
 //!   disks for them, and every other founder has responded without an objection or is unreachable.
 //!
 //! The result depends only on the two greetings, so both nodes log the same reason.
+//!
+//! Before all that, the host may restrict links to the present members. Other nodes then get no greeting.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::mutants::mutant;
 use highwater_base::{DiskId, NodeId, Now};
@@ -43,6 +45,7 @@ pub(crate) enum Rejection {
         founder: NodeId,
     },
     Silent(NodeId),
+    NoMember(NodeId),
 }
 
 impl std::fmt::Display for Rejection {
@@ -98,6 +101,12 @@ impl std::fmt::Display for Rejection {
                  the cluster's data, so this node founds no cluster until that node responds or is stopped",
                 peer.0
             ),
+            Rejection::NoMember(peer) => write!(
+                to,
+                "node {} is no member, and cannot join while clients need credentials and peers do not; \
+                 see peer_tls in docs/security.md",
+                peer.0
+            ),
         }
     }
 }
@@ -122,6 +131,8 @@ pub(crate) struct Admission {
     joined: BTreeMap<NodeId, DiskId>,
     /// Only core 0 compares histories.
     origin: Option<Origin>,
+    /// The registered nodes, if no others may be linked.
+    pub only_members: Option<BTreeSet<NodeId>>,
 }
 
 #[derive(Debug)]
@@ -143,6 +154,7 @@ impl Admission {
             voters: Vec::new(),
             joined: BTreeMap::new(),
             origin: None,
+            only_members: None,
         }
     }
 
@@ -284,6 +296,17 @@ impl Admission {
             is_member,
             waits_for: pending.map(|it| *it.0).filter(|_| !is_member),
         })
+    }
+
+    /// Whether links are restricted to members, and the sender of this greeting is none.
+    ///
+    /// This node may have missed a registration, and needs its controller to learn of it. So a voter counts
+    /// as a member too, unless it is a founder that has never joined.
+    pub fn excludes(&self, theirs: &Hello) -> bool {
+        let has_joined = theirs.history.as_ref().is_some_and(|it| it.is_member);
+        let is_voter = has_joined && self.voters().any(|voter| voter == theirs.node);
+        let members = self.only_members.as_ref();
+        members.is_some_and(|it| !it.contains(&theirs.node)) && !is_voter && !mutant("A87")
     }
 
     /// Compares the greetings, and remembers what the other one shows. `is_conclusive`: the other node

@@ -14,6 +14,7 @@ use highwater_base::disk::DiskError;
 use highwater_base::{PartitionIndex, TopicId};
 use highwater_consensus::QuorumState;
 use highwater_membership::MemberState;
+use highwater_ops::health::Exposure;
 use highwater_port::{ConnectionId, Frame, FrameVerdict};
 use highwater_security::authorizer::Mode;
 use highwater_store::LogId;
@@ -23,6 +24,7 @@ use self::copying::{COPY_TICKET, Copying};
 use self::start::ClusterStart;
 use self::votes::VoteWriter;
 use crate::base::shutdown::Stop;
+use crate::core::Core;
 use crate::parts::context::Context;
 
 const REBUILD_TICKET: u32 = 2;
@@ -130,6 +132,17 @@ impl Member {
             copying.end_turn(cx);
         }
         self.doubts_logged += doubts::log_elections(cx.core, self.doubts_logged);
+
+        // A node asks to join once it has the current metadata, so this comes before it serves anyone.
+        let is_about_to_serve =
+            self.ready_line.is_some() && cx.core.control().is_some_and(|it| it.asks_to_join());
+        if is_about_to_serve && let Some(why) = cx.core.image.joining_refusal(&cx.core.node.config)
+        {
+            return cx
+                .out
+                .fatal(format!("highwater: this node cannot join: {why}"));
+        }
+
         match state {
             MemberState::Replaced => cx.out.fatal(
                 "highwater: another process has joined the cluster as this node; exiting".into(),
@@ -161,6 +174,19 @@ impl Member {
             }
             MemberState::Joining => {}
         }
+    }
+}
+
+/// Where a member is less protected than its cluster. A standalone node has nothing to report.
+pub(crate) fn exposure(core: &Core) -> Exposure {
+    let (image, config) = (&core.image, &core.node.config);
+    if core.control().is_none() {
+        return Exposure::default();
+    }
+    Exposure {
+        peer_port: image.exposes_peer_port(config),
+        listeners: image.exposes_listeners(config),
+        omitted_keys: image.omitted_protections(config),
     }
 }
 

@@ -181,6 +181,7 @@ impl Shard {
                 mode: self.core.image.security.mode.name(),
                 conflict: self.core.image.mode_conflict(),
             },
+            exposure: crate::owners::cluster::exposure(&self.core),
             security: *self.core.audit.counts.borrow(),
             requests: self.core.meters.requests(),
             connections: self.core.connections.len() as u64,

@@ -10,6 +10,17 @@ use crate::access::Expiry;
 
 const RENEWAL_SECONDS: i64 = 14 * 86_400;
 
+/// Where a member is less protected than its cluster. Only core 0 reports it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Exposure {
+    /// Clients of the cluster need credentials, and peers of this node do not.
+    pub peer_port: bool,
+    /// All clients of another node need credentials, and none of this node does.
+    pub listeners: bool,
+    /// The security settings that all other nodes have, and that this node omits.
+    pub omitted_keys: Vec<String>,
+}
+
 fn listeners<'a>(it: &Evidence<'a>, is_affected: fn(&Expiry<'_>) -> bool) -> Vec<&'a str> {
     let affected = it.now.certificates.iter().filter(|it| is_affected(it));
     affected.map(|expiry| expiry.listener).collect()
@@ -27,6 +38,40 @@ fn is_due(expiry: &Expiry<'_>) -> bool {
 }
 
 pub(super) const RULES: &[Rule] = &[
+    rule(
+        "peer-port-open",
+        Critical,
+        "Keep strangers from that port, and bring peer_tls to \"require\" (docs/security.md).",
+        |it| {
+            when(
+                it.now.cores.first()?.exposure.peer_port,
+                "Clients need credentials, but its peer port does not. It admits no new node, but a \
+                 program that poses as a member can still read and change all records, users and ACLs.",
+            )
+        },
+    ),
+    rule(
+        "listeners-open",
+        Critical,
+        "Give it the listeners of the other nodes (docs/security.md).",
+        |it| {
+            when(
+                it.now.cores.first()?.exposure.listeners,
+                "Other nodes need credentials from all clients, but this one needs them from none.",
+            )
+        },
+    ),
+    // The rolling restart that adds a setting passes through this state.
+    rule(
+        "protections-omitted",
+        Warning,
+        "Copy them from the other nodes, or set their defaults explicitly.",
+        |it| {
+            let what = "Security settings that all other nodes have, and that it omits";
+            listed(what, &it.now.cores.first()?.exposure.omitted_keys)
+        },
+    )
+    .after_minutes(15),
     rule(
         "certificate-expired",
         Critical,

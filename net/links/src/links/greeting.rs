@@ -5,6 +5,8 @@
 //! to its target: a dial could bring older frames than those of the link. The exception is a founding,
 //! which needs the response to its dial, and during which no partition exists.
 
+use std::collections::BTreeSet;
+
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, NodeId, Now};
 use highwater_peer::{Entry, Frame, Hello, Lane, Stranger};
@@ -30,6 +32,11 @@ impl Links {
         {
             greeting.certified = Some(node);
         }
+    }
+
+    /// With `Some`, new links lead only to these nodes and to the metadata voters.
+    pub fn restrict_to(&mut self, members: Option<BTreeSet<NodeId>>) {
+        self.admission.only_members = members;
     }
 
     fn hello(&self, target: Target) -> Hello {
@@ -191,6 +198,11 @@ impl Links {
                 theirs.node.0, node.0
             );
             return Err(self.report(node, why, events));
+        }
+        if self.admission.excludes(&theirs) {
+            // It gets no greeting, which would show it the disk ids of members.
+            let why = Rejection::NoMember(theirs.node).to_string();
+            return Err(self.report(theirs.node, why, events));
         }
         let peer = Peer {
             node: theirs.node,

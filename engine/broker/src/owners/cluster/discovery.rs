@@ -39,13 +39,21 @@ pub(crate) fn address_of(core: &Core, node: NodeId) -> Option<String> {
     }
 }
 
-/// Passes the names of other nodes and the mode of this one from the metadata to the replicator.
+/// Passes the names of other nodes, the mode of this one, and who may be linked, from the metadata to the
+/// replicator.
 pub(crate) fn follow_nodes(core: &mut Core, now: Now) {
     let me = core.node_id();
     let Some(replicator) = &mut core.replicator else {
         return;
     };
     replicator.set_maintenance(core.image.mode_of(me) == NodeMode::Maintenance);
+
+    let is_exposed = core.image.exposes_peer_port(&core.node.config);
+    let members = core.image.cluster.nodes().map(|it| it.incarnation.node);
+    replicator
+        .links()
+        .restrict_to(is_exposed.then(|| members.collect()));
+
     let registered = core
         .image
         .cluster
@@ -157,6 +165,13 @@ pub(crate) fn receive(
 }
 
 fn judge(cx: &mut Context<'_>, balancing: Option<&mut Balancing>, applicant: Applicant) -> Verdict {
+    // Nothing shows whether the applicant is one of the operator's nodes.
+    if cx.core.image.exposes_peer_port(&cx.core.node.config) && !mutant("A86") {
+        let why = "the cluster admits no node while its clients need credentials and its peers do not. Set \
+                   peer_tls on its members first (docs/security.md)";
+        return Verdict::Wait(why.to_owned());
+    }
+
     let mut founders = cx
         .core
         .founders
