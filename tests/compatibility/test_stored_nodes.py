@@ -41,6 +41,8 @@ RETRIES, ABORTS = "retries", 6
 RIGHT = ("--user=app", "--operation=read", f"--topic={GUARDED}")
 SMALL = ("first_segment_bytes=65536", "offsets_topic_partitions=1")
 RETENTION = "topic.retention.ms=-1"
+# Some archives have a user and an ACL, so they count as secured.
+OPEN = "allow_anonymous=true"
 # The archives grow older than the default retention of offsets.
 KEEP_OFFSETS = "offsets_retention_minutes=2147483647"
 SUPER_USER = "super_users=User:ANONYMOUS"
@@ -263,7 +265,7 @@ def check_bucket(binary: Path, directory: Path, ending: str) -> None:
     history.require_attachable(binary)
     history.require_restorable(binary, SUPER_USER)
 
-    sets = [*SMALL, RETENTION, KEEP_OFFSETS, *history.sets]
+    sets = [*SMALL, RETENTION, KEEP_OFFSETS, OPEN, *history.sets]
     with Highwater(binary, directory / ending, sets=sets) as broker:
         history.require_kept(broker)
         history.require_group(broker)
@@ -276,7 +278,7 @@ def check_directory(binary: Path, directory: Path, ending: str) -> bool:
     """Whether the first startup replayed a journal."""
     producer_id = int((directory / f"{ending}-producer-id").read_text())
     bucket = [f"tier_url=file://{it}" for it in directory.glob(f"{ending}-bucket")]
-    sets = [*SMALL, RETENTION, KEEP_OFFSETS, *bucket]
+    sets = [*SMALL, RETENTION, KEEP_OFFSETS, OPEN, *bucket]
     restorer = [SUPER_USER] if bucket else []
     with Highwater(binary, directory / ending, sets=[*sets, *restorer]) as broker:
         check_contents(broker, ROUNDS)
@@ -339,7 +341,7 @@ def test_stored_mirrors_and_roles_open_whole(args: argparse.Namespace, directory
         clocks.set(1, int(written_s + 60 - time.time()))
         for ending in ENDINGS:
             bucket = [f"tier_url=file://{it}" for it in root.glob(f"{ending}-bucket")]
-            sets = [*SMALL, RETENTION, *bucket]
+            sets = [*SMALL, RETENTION, OPEN, *bucket]
             with Highwater(args.binary, root / ending, sets=sets, command=wrapper) as broker:
                 check_mirror_and_role(broker)
         checked += 1

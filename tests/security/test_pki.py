@@ -196,7 +196,7 @@ def test_name_constraints_apply_to_both_ends(args: Namespace, path: Path) -> Non
     for name, code in (("inside", 0), ("foreign", 1)):
         keys = (f"tls_cert_file={path / name}", f"tls_key_file={path / name}")
         (settings := path / "client").write_text(f"security.protocol=SSL\nssl.ca.location={root}")
-        with serving(site, *site.listener("SSL", *keys)):
+        with serving(site, *site.listener("SSL", "client_auth=none", *keys)):
             done = commands.run(args.binary, "topic", "list", "-b", f"127.0.0.1:{site.port + 2}",
                                 "--command-config", settings)
             assert done.returncode == code and cases[name][1] in done.stderr, done
@@ -301,7 +301,8 @@ def test_versions_and_suites_can_be_restricted(args: Namespace, path: Path) -> N
     with serving(site, *second, "tls_min_version=TLSv1.3"):
         assert is_admitted(site, identity, TLS_1_3) and not is_admitted(site, identity, TLS_1_2)
         audited(site, "login_failed", "TLS version")
-    with serving(site, *second, f"tls_cipher_suites={suite},ECDHE-ECDSA-CHACHA20-POLY1305"):
+    suites = f"tls_cipher_suites={suite},ECDHE-ECDSA-CHACHA20-POLY1305"
+    with serving(site, *second, "tls_min_version=TLSv1.2", suites):
         assert is_admitted(site, identity, TLS_1_2)
         assert isinstance(it := site.connect().socket, ssl.SSLSocket) and suite in str(it.cipher())
         for name, code in ((suite, 0), ("TLS_AES_128_GCM_SHA256", 1), ("RC4", 2)):

@@ -160,6 +160,11 @@ class Directory:
     def read_lock(self, content, _):
         content.check(not content.data, 0, "a lock is empty")
 
+    def read_console_token(self, content, _):
+        is_token = len(content.data) == 33 and content.data.lstrip(b"0123456789abcdef") == b"\n"
+        content.check(is_token, 0, "a token has 32 hexadecimal digits")
+        content.note(0, len(content.data), "token")
+
     def read_restored_end(self, content, _):
         content.check(not content.data, 0, "a restored end is empty")
 
@@ -174,6 +179,11 @@ class Directory:
         content.note(0, len(content.data), "text")
         voters = tomllib.loads(content.data.decode())["voters"]
         content.check(all(set(one) == {"node_id", "address"} for one in voters), 0, f"{voters}")
+
+    def read_protections(self, content, _):
+        content.note(0, len(content.data), "text")
+        keys = set(tomllib.loads(content.data.decode()))
+        content.check(keys == {"run", "is_member", "protections"}, 0, f"{keys}")
 
     def read_vote(self, content, _):
         vote, at = content.read("vote", 0)
