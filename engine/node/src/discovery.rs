@@ -17,6 +17,7 @@ use highwater_store::{Superblock, SuperblockError};
 
 use crate::boot::{self, BootError};
 use crate::cluster_file::ClusterFile;
+use crate::known_directories::KnownDirectories;
 use crate::own_address::{Locator, OwnAddress, is_local};
 use crate::security::Material;
 use crate::systemd::Supervisor;
@@ -30,7 +31,6 @@ const DATAGRAMS_PER_POLL: usize = 256;
 const LOG_MS: (u64, u64) = (1_000, 30_000);
 
 struct Discovery<'a> {
-    config: &'a NodeConfig,
     material: &'a Material,
     supervisor: &'a Supervisor,
     locator: Locator,
@@ -41,11 +41,13 @@ struct Discovery<'a> {
 /// Returns once the directory is that of a member, or with `None` if a signal stops the node first.
 ///
 /// # Errors
-/// The directory is that of a standalone node or of another cluster, or an address is taken.
+/// The directory is that of a standalone node or of another cluster, the node has its data
+/// elsewhere, or an address is taken.
 pub(crate) fn run(
     config: &NodeConfig,
     material: &Material,
     supervisor: &Supervisor,
+    directories: &KnownDirectories,
 ) -> Result<Option<OwnAddress>, BootError> {
     let mut disk = OsBootDisk::new(&config.data_dir, false);
     let (stored, disk_id) = match Superblock::open(&disk) {
@@ -60,7 +62,6 @@ pub(crate) fn run(
         config.seed_addresses(),
     )?;
     let mut discovery = Discovery {
-        config,
         material,
         supervisor,
         locator,
@@ -69,7 +70,10 @@ pub(crate) fn run(
     };
     while let Some(own) = discovery.locate() {
         if let Some(disk_id) = disk_id {
-            let Some(admission) = discovery.seek(&own, disk_id)? else {
+            let mut located = config.clone();
+            own.apply_to(&mut located);
+            directories.check(&located)?;
+            let Some(admission) = discovery.seek(located, &own, disk_id)? else {
                 continue;
             };
             format(config, &own, disk_id, admission)?;
@@ -174,11 +178,14 @@ impl Discovery<'_> {
         None
     }
 
-    /// `None` if the node is stopped, or turns out to have another address.
-    fn seek(&mut self, own: &OwnAddress, disk: DiskId) -> Result<Option<Admission>, BootError> {
+    /// `None` if the node is stopped, or turns out to have another address. `config` has `own`.
+    fn seek(
+        &mut self,
+        config: NodeConfig,
+        own: &OwnAddress,
+        disk: DiskId,
+    ) -> Result<Option<Admission>, BootError> {
         // A node that cannot start must not replace another one.
-        let mut config = self.config.clone();
-        own.apply_to(&mut config);
         drop(boot::hold_addresses(&config, 1, Some(own.bound))?);
         let socket = UdpSocket::bind(own.bound).map_err(BootError::of)?;
         socket.set_nonblocking(true).map_err(BootError::of)?;
