@@ -96,7 +96,7 @@ def measure(bench: Bench, options: Namespace) -> list[Line]:
     times, p99 = defaultdict(list), defaultdict(list)
     with Cluster(bench.broker, Path(str(bench.work)) / "cluster") as cluster:
         populate(cluster, 100 if options.quick else 10_000)
-        with browse(cluster[1].operations) as it:
+        with browse(cluster[1].console) as it:
             it.page.add_init_script(SHOWN)
             it.open("no-such-page")
             for name in [*PAGES] * bench.rounds:

@@ -166,7 +166,7 @@ def test_everyday_jobs_work_through_another_node(args: Namespace, path: Path) ->
         registry.register("trades-value", schema=(SAMPLES / "trade.avsc").read_text(),
                           references=[party | {"name": "desk.Party"}])
         sets = [*SETS, f"schema_registry_url={registry.url}", f"schema_dir={path}"]
-        with Cluster(args.binary, path, 2, sets) as cluster, browse(cluster[1].operations) as it:
+        with Cluster(args.binary, path, 2, sets) as cluster, browse(cluster[1].console) as it:
             place_topic(cluster, "trades", [2])
             command(cluster, *RESET, "slow", "--topic=trades")
             for flow in (schemas, bytes_and_tombstones, broker_settings, sorting, lag_trend,
@@ -176,7 +176,7 @@ def test_everyday_jobs_work_through_another_node(args: Namespace, path: Path) ->
 
 
 def test_deletions_are_previewed_and_stop_at_the_floor(args: Namespace, path: Path) -> None:
-    with Cluster(args.binary, path, 1, SETS) as cluster, browse(cluster[1].operations) as it:
+    with Cluster(args.binary, path, 1, SETS) as cluster, browse(cluster[1].console) as it:
         place_topic(cluster, "ledger", [2])
         batch = record_batch([b"entry"] * 7, timestamp=now_ms() - 7_200_000)
         until(lambda: kafka.produce(cluster[2].connect(), "ledger", batch)[0] == 0, "a leader")
@@ -224,8 +224,8 @@ def test_no_record_or_schema_takes_the_node_down(args: Namespace) -> None:
         assert not producer.flush(30)
 
         def value(offset: int) -> Any:
-            _, text = Api(node.operations)("GET", "/v1/cluster/records", topic="t", partition=0,
-                                           limit=1, **{"from": offset})
+            _, text = Api(node.operations, node.token)(
+                "GET", "/v1/cluster/records", topic="t", partition=0, limit=1, **{"from": offset})
             return json.loads(text)["records"][0]["value"]
 
         assert "128 MiB" in value(1)["error"] and value(0)["decoded"]

@@ -81,11 +81,8 @@ def test_other_sites_and_hosts_are_rejected(args: Namespace) -> None:
     with running(args) as node:
         for header in ({"Origin": "http://127.0.0.1:1"}, {"Origin": "null"},
                        {"Sec-Fetch-Site": "same-site"}, {"Host": "other.example"}):
-            assert Api(node.operations, header).statuses() == {403}, header
+            assert Api(node.operations, node.token | header).statuses() == {403}, header
         assert Api(node.operations, {"Content-Type": "text/plain"}).statuses("POST") == {415}
-        by_name = Api(node.operations, {"Host": "other.example"})
-        assert [by_name("GET", it)[0] for it in ("/", "/metrics", "/v1/node")] == [403, 200, 200]
-        assert "secret" not in by_name("GET", "/v1/topics")[1]
 
 
 def test_an_open_endpoint_needs_a_setting_for_records_and_changes(args: Namespace) -> None:
@@ -93,13 +90,14 @@ def test_an_open_endpoint_needs_a_setting_for_records_and_changes(args: Namespac
               "off": [404, 404, 404], "describe": [200, 403, 403]}
     for level, statuses in wanted.items():
         with running(args, sets=["ops_listen=0.0.0.0:0", f"ops_console={level}"]) as node:
-            api = Api(node.operations, source="127.0.0.9" if level == "auto" else "127.0.0.1")
+            api = Api(node.operations, node.token, source="127.0.0.9")
             assert [api("GET", "/v1/cluster")[0], api("GET", "/v1/cluster/records", topic="t")[0],
                     api("POST", "/v1/cluster/topics", topic="t")[0]] == statuses, level
             assert level == "write" or api.statuses("POST", "DELETE") == {statuses[2]}
+            assert level == "off" or Api(node.operations)("GET", "/v1/cluster/users")[0] == 403
 
 
-def test_a_tunnel_has_all_rights_and_a_rejection_names_its_cause(args: Namespace) -> None:
+def test_a_tunnel_with_the_token_may_change_and_others_learn_why_not(args: Namespace) -> None:
     with running(args, sets=["ops_listen=0.0.0.0:0"]) as node:
         for api, cause in (
             (Api(node.operations, source="127.0.0.6"), "comes from 127.0.0.6"),
@@ -108,7 +106,7 @@ def test_a_tunnel_has_all_rights_and_a_rejection_names_its_cause(args: Namespace
         ):
             status, text = api("POST", "/v1/cluster/topics", topic="t")
             assert status == 403 and cause in text and "ssh -L" in text, text
-        with browse(node.operations.replace("0.0.0.0", "127.0.0.1")) as it:
+        with browse(node.console) as it:
             it.open("topics")
             it.change("Create topic", "Create", topic="t")
             it.open("access/acls")
@@ -122,7 +120,7 @@ def test_a_tunnel_has_all_rights_and_a_rejection_names_its_cause(args: Namespace
 
 def test_invalid_fields_get_an_error(args: Namespace) -> None:
     with running(args, sets=["offsets_topic_partitions=1"]) as node, node.connect() as connection:
-        api = Api(node.operations)
+        api = Api(node.operations, node.token)
         api("POST", "/v1/cluster/topics", topic="secret")
         api("POST", "/v1/cluster/records", topic="secret", value="v")
         until(lambda: not groups.find_coordinator_error(connection, VALID["group"])

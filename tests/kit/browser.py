@@ -93,7 +93,9 @@ class Console:
 
 
 @contextlib.contextmanager
-def browse(address: str) -> Iterator[Console]:
+def browse(url: str) -> Iterator[Console]:
+    """Takes the address of an endpoint, or the URL with a token that a node has printed."""
+    address, _, token = url.partition("/#token=")
     packages.require(chromium="chromium")
     api = environments.BROWSER.load("playwright.sync_api")
     with api.sync_playwright() as playwright:
@@ -102,6 +104,9 @@ def browse(address: str) -> Iterator[Console]:
         page = browser.new_page(viewport=WIDE, ignore_https_errors=True, timezone_id="Asia/Tokyo")
         console = Console(page, address)
         try:
+            if token:
+                page.goto(url)
+                page.wait_for_url(f"{address}/")
             yield console
         except api.Error as error:
             text = page.inner_text("body")[-2000:]

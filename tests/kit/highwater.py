@@ -14,6 +14,7 @@ START_S = 60
 ENVIRONMENT = {"HIGHWATER_OPS_LISTEN": "127.0.0.1:0"}
 ADDRESS = re.compile(r"ready on (\S+:\d+)")
 OPERATIONS = re.compile(r"metrics on (https?://\S+)/metrics")
+CONSOLE = re.compile(r"console on ([^,]+),")
 
 
 def serve_command(binary, data_dir, port, sets, *words, host="127.0.0.1"):
@@ -64,6 +65,18 @@ class Highwater(Server):
         """The address of its operations endpoint, None where it has none."""
         told = OPERATIONS.search(self.ready_line)
         return told and told[1]
+
+    @property
+    def console(self) -> str:
+        """The URL of its console as it printed it, with the token if there is one."""
+        told = CONSOLE.search(self.ready_line)
+        return told[1] if told else ""
+
+    @property
+    def token(self) -> dict[str, str]:
+        """The header with the token of its console; empty where it has none."""
+        token = self.console.partition("#token=")[2]
+        return {"Highwater-Token": token} if token else {}
 
     def connect(self, timeout=30.0):
         return Connection(self.host, self.port, timeout)

@@ -15,8 +15,9 @@ Answer = namedtuple("Answer", "status text")
 def ask(broker, path):
     """The answer, whatever its status is."""
     assert broker.operations, f"no metrics address in {broker.ready_line!r}"
+    request = urllib.request.Request(broker.operations + path, headers=getattr(broker, "token", {}))
     try:
-        with urllib.request.urlopen(broker.operations + path, timeout=LIMIT_S) as response:
+        with urllib.request.urlopen(request, timeout=LIMIT_S) as response:
             return Answer(response.status, response.read().decode())
     except urllib.error.HTTPError as error:
         return Answer(error.code, error.read().decode())

@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::cluster::{balancer, status};
+use crate::http::{OpsClient, OpsLogin};
 use crate::output::{line, print_either, warn};
 use crate::top::endpoint;
 
@@ -70,6 +71,8 @@ pub enum DebugCommand {
         /// Include the end of this log instead of systemd's journal; may be repeated.
         #[arg(long, value_name = "FILE")]
         log: Vec<PathBuf>,
+        #[command(flatten)]
+        ops_login: OpsLogin,
     },
 }
 
@@ -174,8 +177,13 @@ impl Bundle {
         }
     }
 
-    async fn add_cluster(&mut self, common: &Common) -> Result<(), CommandError> {
+    async fn add_cluster(
+        &mut self,
+        common: &Common,
+        ops_login: &OpsLogin,
+    ) -> Result<(), CommandError> {
         let client = common.connect.connect().await?;
+        let mut agent = ops_login.client(client.security())?;
         self.add_json(
             "status.json",
             in_time(status::look(&client))
@@ -194,13 +202,13 @@ impl Bundle {
         for node in client.call(Target::Any, &DescribeCluster).await?.brokers {
             match node.fenced {
                 true => self.missing.push(format!("node-{}: it is down", node.id)),
-                false => self.add_node(&client, &node).await,
+                false => self.add_node(&client, &mut agent, &node).await,
             }
         }
         Ok(())
     }
 
-    async fn add_node(&mut self, client: &Client, node: &DescribedBroker) {
+    async fn add_node(&mut self, client: &Client, agent: &mut OpsClient, node: &DescribedBroker) {
         let settings = in_time(settings(
             client,
             Target::Broker(node.id),
@@ -210,19 +218,27 @@ impl Bundle {
         let address = settings
             .as_ref()
             .ok()
-            .and_then(|it| endpoint::address_of(it[OPS_LISTENER].as_str()?, &node.host));
+            .and_then(|it| agent.add_advertised(it[OPS_LISTENER].as_str()?, &node.host));
         self.add_json(&format!("node-{}/settings.json", node.id), settings);
-        let agent = crate::http::OpsClient::new(client.security());
-        // A loopback address of another machine leads to the node on this one.
-        let is_its = |it: &String| {
-            endpoint::get::<endpoint::Node>(&agent, it, "/v1/node")
-                .is_ok_and(|it| it.facts.node_id == node.id)
-        };
-        let Some(address) = address.filter(is_its) else {
-            return self.missing.push(format!(
-                "node-{}: its ops_listen is unreachable from here",
-                node.id
-            ));
+        let found = address
+            .ok_or("it advertises no ops_listen".to_owned())
+            .and_then(|address| {
+                // A loopback address of another machine leads to the node on this one.
+                let there: endpoint::Node = endpoint::get(agent, &address, "/v1/node")?;
+                if there.facts.node_id == node.id {
+                    Ok(address)
+                } else {
+                    Err(format!("{address} is another node"))
+                }
+            });
+        let address = match found {
+            Ok(address) => address,
+            Err(why) => {
+                let id = node.id;
+                return self.missing.push(format!(
+                    "node-{id}: its ops_listen is unreachable from here: {why}"
+                ));
+            }
         };
         for route in ROUTES {
             self.add(
@@ -257,6 +273,7 @@ pub(crate) async fn run(
         common,
         output,
         log,
+        ops_login,
     }: DebugCommand,
 ) -> Result<(), CommandError> {
     for path in &log {
@@ -279,7 +296,7 @@ pub(crate) async fn run(
         .map_err(failed)?;
     let mut bundle = Bundle::default();
     bundle.add_machine(&log);
-    if let Err(why) = bundle.add_cluster(&common).await {
+    if let Err(why) = bundle.add_cluster(&common, &ops_login).await {
         bundle.missing.push(format!("the cluster: {why}"));
     }
     bundle.write(file).map_err(failed)?;

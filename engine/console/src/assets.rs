@@ -13,7 +13,7 @@ const FILES: &[(&str, &str)] = embedded! {
     "pages/transactions.js" "pages/cluster.js" "pages/access.js" "pages/settings.js" "pages/mirrors.js"
     "pages/queue.js"
     "pages/record.js" "pages/record-changes.js" "content.js" "table.js" "units.js" "pages/login.js"
-    "deletions.js" "vendor/uPlot.iife.min.js" "vendor/uPlot.min.css" "vendor/LICENSE"
+    "deletions.js" "token.js" "vendor/uPlot.iife.min.js" "vendor/uPlot.min.css" "vendor/LICENSE"
 };
 
 pub(crate) fn find(path: &str) -> Option<Response> {

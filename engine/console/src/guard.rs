@@ -1,17 +1,17 @@
 //! Decides who is asking and whether they may, before any route runs.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Json;
-use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use highwater_base::mutants::mutant;
 use highwater_ops::access::{self, AccessRules, Claim};
 use highwater_ops::audit::Source;
+use highwater_ops::origin;
 use highwater_ops::view::{Restriction, View};
 use highwater_ops::visit::Visit;
 use highwater_security::audit::Event;
@@ -53,63 +53,76 @@ pub enum Level {
     Write,
 }
 
+/// Carries the token of a console without a login. `Authorization` may belong to a proxy.
+const TOKEN_HEADER: &str = "highwater-token";
+
 /// What the node's settings say.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Policy {
     /// `None` for `auto`.
     pub level: Option<Level>,
-    /// The endpoint listens beyond loopback.
-    pub is_public: bool,
-    /// The endpoint or a listener authenticates its clients.
-    pub needs_login: bool,
+    /// Stands in for a login where the cluster has none. Without it, nothing does.
+    pub token: Option<Secret>,
+}
+
+/// What a request may do.
+struct Allowance {
+    level: Level,
+    /// Why it may not do more.
+    cause: String,
+    /// The right token would raise the level.
+    needs_token: bool,
+}
+
+fn needs_login(rules: &AccessRules) -> bool {
+    rules.has_logins && !mutant("A24") || rules.mode != Mode::Off
 }
 
 impl Policy {
-    fn needs_login(self, rules: &AccessRules) -> bool {
-        self.needs_login && !mutant("A24") || rules.mode != Mode::Off
-    }
-
-    /// What a request may do, and why not more.
-    fn level(self, rules: &AccessRules, visit: &Visit) -> (Level, String) {
-        match self.level {
-            Some(level) => (
-                level,
-                format!("this node has ops_console = \"{level:?}\"").to_lowercase(),
-            ),
-            None if self.is_public
-                && !self.needs_login(rules)
-                && let Some(cause) = why_remote(visit) =>
-            {
-                (
-                    Level::Describe,
-                    format!(
-                        "this console has no login, and {cause}. Open it at localhost \
-                             through `ssh -L 9644:127.0.0.1:9644 HOST`, or set ops_console"
-                    ),
-                )
-            }
-            None => (Level::Write, String::new()),
+    fn allowance(&self, rules: &AccessRules, visit: &Visit) -> Allowance {
+        let configured = Allowance {
+            level: self.level.unwrap_or(Level::Write),
+            cause: self.level.map_or_else(String::new, |level| {
+                format!("this node has ops_console = \"{level:?}\"").to_lowercase()
+            }),
+            needs_token: false,
+        };
+        if needs_login(rules) || configured.level <= Level::Describe {
+            return configured;
         }
-    }
-}
 
-/// `None` for a browser on this machine or at the end of a tunnel. Sidecars use other loopback addresses.
-fn why_remote(visit: &Visit) -> Option<String> {
-    let address = visit.address.to_canonical();
-    let headers = &visit.head.headers;
-    let host = headers
-        .get(header::HOST)
-        .and_then(|it| Authority::try_from(it.as_bytes()).ok());
-    if address != Ipv4Addr::LOCALHOST && address != Ipv6Addr::LOCALHOST {
-        Some(format!("the request comes from {address}"))
-    } else if ["forwarded", "x-forwarded-for", "x-real-ip", "via"]
-        .iter()
-        .any(|it| headers.contains_key(*it))
-    {
-        Some("the request comes through a proxy".into())
-    } else {
-        host.is_none_or(|it| !["localhost", "127.0.0.1", "[::1]"].contains(&it.host()))
-            .then(|| "the URL does not name localhost".into())
+        // The token is in the node's output, which is often shipped. By default it is useless elsewhere.
+        let headers = &visit.head.headers;
+        if self.level.is_none()
+            && let Some(cause) = origin::why_remote(visit.address, headers)
+        {
+            return Allowance {
+                level: Level::Describe,
+                cause: format!(
+                    "this console has no login, and {cause}. Open it at localhost through \
+                     `ssh -L 9644:127.0.0.1:9644 HOST`, or set ops_console"
+                ),
+                needs_token: false,
+            };
+        }
+
+        let cause = match headers
+            .get(TOKEN_HEADER)
+            .map(|it| Secret::new(it.as_bytes()))
+        {
+            _ if mutant("A83") => return configured,
+            Some(token) if self.token.as_ref() == Some(&token) => return configured,
+            Some(_) => "the token is not that of this node's latest start",
+            None => "the request has no Highwater-Token",
+        };
+        Allowance {
+            level: Level::Describe,
+            cause: format!(
+                "this console has no login, and {cause}. Open the URL that the node printed at startup, \
+                 or use the token in the file console-token of its data directory"
+            ),
+            needs_token: true,
+        }
     }
 }
 
@@ -132,9 +145,8 @@ async fn route(console: &Rc<Console>, visit: &Visit) -> Outcome<Response> {
     if console.policy.level == Some(Level::Off) {
         return Err(Failure::missing("the console is off; see ops_console"));
     }
-    if !access::is_own_host(&console.node.facts.security.hosts, &head.headers) {
-        return Err(Failure::forbidden(access::FOREIGN_HOST));
-    }
+    origin::check_host(&console.node.facts.security.hosts, &head.headers)
+        .map_err(Failure::forbidden)?;
     // Nothing is served before the node has current rules.
     rules_for(console, "").await?;
     if let (&Method::GET | &Method::HEAD, Some(asset)) = (&head.method, assets::find(path)) {
@@ -155,7 +167,7 @@ async fn route(console: &Rc<Console>, visit: &Visit) -> Outcome<Response> {
     }
     let (subject, rules) = identify(console, visit).await?;
     let outcome = async {
-        check_level(console.policy.level(&rules, visit), needed)?;
+        check_level(console.policy.allowance(&rules, visit), needed)?;
         let caller = admit(console, subject.clone(), &rules, &source_of(visit))?;
         api::respond(&caller, head.method.as_str(), path, &arguments).await
     };
@@ -168,7 +180,7 @@ async fn route(console: &Rc<Console>, visit: &Visit) -> Outcome<Response> {
     outcome
 }
 
-fn check_level((level, cause): (Level, String), needed: Level) -> Outcome<()> {
+fn check_level(Allowance { level, cause, .. }: Allowance, needed: Level) -> Outcome<()> {
     if level < needed && !mutant("A22") {
         let effect = if needed == Level::Write {
             "nothing can be changed"
@@ -211,12 +223,8 @@ async fn rules_for(console: &Console, user: &str) -> Outcome<Box<AccessRules>> {
 }
 
 fn check_confidential(console: &Console, visit: &Visit) -> Outcome<()> {
-    if console.node.facts.security.tls.is_none() && !visit.address.to_canonical().is_loopback() {
-        return Err(Failure::forbidden(
-            "the console needs a login, which it accepts only with ops_tls or over loopback",
-        ));
-    }
-    Ok(())
+    let security = &console.node.facts.security;
+    Ok(security.check_confidential(visit.address, &visit.head.headers)?)
 }
 
 fn subject_of(console: &Console, visit: &Visit, holder: Holder) -> Subject {
@@ -235,7 +243,7 @@ async fn verify(
 ) -> Outcome<(Subject, Box<AccessRules>)> {
     let rules = rules_for(console, claim.user()).await?;
     // A proxy may send credentials of its own.
-    let claim = if console.policy.needs_login(&rules) {
+    let claim = if needs_login(&rules) {
         check_confidential(console, visit)?;
         claim
     } else {
@@ -286,8 +294,8 @@ async fn identify(console: &Console, visit: &Visit) -> Outcome<(Subject, Box<Acc
     verify(console, visit, &access::claim_of(&visit.head.headers)).await
 }
 
-fn require_login(console: &Console, subject: &Subject, rules: &AccessRules) -> Outcome<()> {
-    match console.policy.needs_login(rules) && subject.principal == ANONYMOUS {
+fn require_login(subject: &Subject, rules: &AccessRules) -> Outcome<()> {
+    match needs_login(rules) && subject.principal == ANONYMOUS {
         true => Err(Failure(
             StatusCode::UNAUTHORIZED,
             "log in with a password or a token".into(),
@@ -302,7 +310,7 @@ fn admit(
     rules: &AccessRules,
     source: &Source,
 ) -> Outcome<Caller> {
-    require_login(console, &subject, rules)?;
+    require_login(&subject, rules)?;
     access::check_right(&console.node.facts.security, rules, &subject, source)?;
     console.last_used.set(Instant::now());
     let view = View {
@@ -402,9 +410,9 @@ async fn session(console: &Console, visit: &Visit) -> Outcome<Response> {
         .as_str()
         .filter(|it| !it.is_empty())
         .unwrap_or(&facts.cluster_id);
-    let known = identify(console, visit).await.and_then(|(subject, rules)| {
-        require_login(console, &subject, &rules).map(|()| (subject, rules))
-    });
+    let known = identify(console, visit)
+        .await
+        .and_then(|(subject, rules)| require_login(&subject, &rules).map(|()| (subject, rules)));
     let (subject, rules) = match known {
         Err(Failure(status @ StatusCode::UNAUTHORIZED, why)) => {
             let body = json!({"error": why, "cluster": cluster, "sso": console.sso.is_some()});
@@ -412,10 +420,11 @@ async fn session(console: &Console, visit: &Visit) -> Outcome<Response> {
         }
         other => other?,
     };
-    let (level, restriction) = console.policy.level(&rules, visit);
+    let allowance = console.policy.allowance(&rules, visit);
     let body = json!({
         "user": (subject.principal != ANONYMOUS).then(|| subject.user()), "node": facts.node_id,
-        "may_change": level == Level::Write, "restriction": restriction, "cluster": cluster,
+        "may_change": allowance.level == Level::Write, "restriction": allowance.cause,
+        "needs_token": allowance.needs_token, "cluster": cluster,
     });
     Ok(Json(body).into_response())
 }

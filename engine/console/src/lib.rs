@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 use highwater_cli_base::schemas::decoder::DecoderArguments;
 use highwater_client::driver::on_tokio::{self, Client};
 use highwater_ops::inspection::{Found, Inspect, Nodes};
-use highwater_ops::{Answer, Node, Question, collect};
+use highwater_ops::{Answer, Node, Question, access, collect};
 use highwater_security::authorizer::Subject;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::spawn_local;
@@ -111,6 +111,8 @@ impl Console {
         loop {
             // A silent core leaves a gap in the history.
             let _ = history::take_next_sample(&self).await;
+            // The endpoint applies the last rules that it has seen if core 0 hangs, so they must be recent.
+            let _ = access::rules_for(&self.node, "").await;
             if self.last_used.get().elapsed() > IDLE {
                 self.layout.clear();
                 self.health.clear();

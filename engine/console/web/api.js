@@ -1,6 +1,9 @@
 // Requests to the node that served the page.
 
+import { tokenHeader } from "./token.js";
+
 const READ_TIMEOUT_MS = 20_000;
+const SAVE_TIMEOUT_MS = 60_000;
 
 // Pages poll by themselves, which must not keep a session alive.
 let activeMs = Date.now();
@@ -40,20 +43,43 @@ export function query(fields) {
  * @param {string} path
  * @param {RequestInit} options
  */
-async function request(path, options) {
-  const headers = { ...options.headers, "Highwater-Idle-Ms": String(Date.now() - activeMs) };
+async function respond(path, options) {
+  const idle = { "Highwater-Idle-Ms": String(Date.now() - activeMs) };
+  const headers = { ...options.headers, ...idle, ...tokenHeader() };
   const response = await fetch(`v1/${path}`, { ...options, headers }).catch(() => {
     const doubt = options.method ? " The change may or may not have been made." : "";
     throw new ApiError(0, `This node does not respond. Every other node has the same console.${doubt}`);
   });
-  const body = await response.json().catch(() => null);
-  if (response.ok && body) return body;
+  if (response.ok) return response;
   if (response.status === 401 && path !== "session") dispatchEvent(new Event("session"));
-  throw new ApiError(
-    response.status,
-    body?.error ?? `The response is not from Highwater (${response.status}).`,
-    body ?? {},
-  );
+  const body = await response.json().catch(() => null);
+  throw new ApiError(response.status, body?.error ?? foreign(response), body ?? {});
+}
+
+/** @param {Response} response */
+const foreign = (response) => `The response is not from Highwater (${response.status}).`;
+
+/**
+ * @param {string} path
+ * @param {RequestInit} options
+ */
+async function request(path, options) {
+  const response = await respond(path, options);
+  const body = await response.json().catch(() => null);
+  if (!body) throw new ApiError(response.status, foreign(response));
+  return body;
+}
+
+/**
+ * Saves a part of a record as a file. A plain link could not send the token.
+ * @param {Record<string, unknown>} fields
+ * @param {string} name
+ */
+export async function download(fields, name) {
+  const response = await respond(`cluster/download${query(fields)}`, {});
+  const href = URL.createObjectURL(await response.blob());
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), SAVE_TIMEOUT_MS);
 }
 
 /**

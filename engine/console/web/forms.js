@@ -99,7 +99,7 @@ export function form(content, action, submit, beside = null) {
 }
 
 /** @param {HTMLElement} message */
-function toast(message) {
+export function toast(message) {
   toasts.replaceChildren(message);
   setTimeout(() => message.remove(), TOAST_MS);
 }

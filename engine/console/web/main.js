@@ -6,11 +6,12 @@ import { toasts } from "./forms.js";
 import { accessPage } from "./pages/access.js";
 import { brokerSettingsPage, clusterPage } from "./pages/cluster.js";
 import { groupPage, groupsPage } from "./pages/groups.js";
-import { finishSingleSignOn, loginPage, logOut } from "./pages/login.js";
+import { askForToken, finishSingleSignOn, loginPage, logOut } from "./pages/login.js";
 import { mirrorPage, mirrorsPage } from "./pages/mirrors.js";
 import { overviewPage } from "./pages/overview.js";
 import { topicPage, topicsPage } from "./pages/topics.js";
 import { transactionsPage } from "./pages/transactions.js";
+import { takeTokenFromUrl } from "./token.js";
 import { View } from "./view.js";
 
 /** @type {Record<string, (view: View) => Child>} */
@@ -83,6 +84,7 @@ function show(navigation, account, content) {
 }
 
 async function navigate() {
+  takeTokenFromUrl();
   current.abort();
   current = new AbortController();
   const { signal } = current;
@@ -96,6 +98,7 @@ async function navigate() {
     const account = [
       !session.may_change &&
         h("span", { class: "badge muted", title: `Because ${session.restriction}.` }, "read-only"),
+      session.needs_token && button("Enter token", askForToken),
       muted(session.user ?? `Node ${session.node}`),
       session.user && button("Log out", logOut),
     ];

@@ -18,6 +18,7 @@ type Session = {
   node: number;
   may_change: boolean;
   restriction: string;
+  needs_token: boolean;
   cluster: string;
 };
 

@@ -44,7 +44,11 @@ pub fn open_superblock(
 fn is_left_by_formatting(name: &str) -> bool {
     matches!(
         name,
-        "lock" | "lost+found" | "superblock" | crate::dev::BUCKET_DIRECTORY
+        "lock"
+            | "lost+found"
+            | "superblock"
+            | crate::dev::BUCKET_DIRECTORY
+            | crate::console_token::FILE
     ) || name.starts_with(crate::cluster_file::FILE)
         || name.starts_with(crate::discovery::DISK_ID_FILE)
         || name.starts_with(highwater_reactor::DIRECT_IO_PROBE_PREFIX)

@@ -2,6 +2,7 @@
 //! the kernel's figures.
 
 use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, OnceLock};
 
@@ -10,14 +11,17 @@ use highwater_broker::memory_budget::MemoryBudget;
 use highwater_broker::message::Message;
 use highwater_cli_base::schemas::decoder::DecoderArguments;
 use highwater_console::{Level, Policy, SsoSettings};
-use highwater_meta::config::NodeConfig;
+use highwater_meta::config::cluster::peer_address;
+use highwater_meta::config::{NodeConfig, OpsLogin};
+use highwater_ops::access::OpsSecurity;
 use highwater_ops::figures::ProcessFigures;
 use highwater_ops::{Cores, Node, OpenQuestion};
 use highwater_port::ConnectionInfo;
 use highwater_reactor::OutsidePost;
 use highwater_security::authorizer::Subject;
 
-use crate::logging;
+use crate::console_token::ConsoleToken;
+use crate::{configuration, logging};
 
 /// The way from the operations thread to the shards.
 #[derive(Clone, Debug)]
@@ -54,6 +58,52 @@ pub fn process_figures() -> ProcessFigures {
     }
 }
 
+/// The endpoint's rules that follow from the settings alone. `advertised` are the hosts of the listeners.
+pub(crate) fn security_of(
+    config: &NodeConfig,
+    advertised: impl IntoIterator<Item = String>,
+) -> OpsSecurity {
+    let addresses = [config.ops_listen.clone()]
+        .into_iter()
+        .chain(peer_address(&config.peer_address));
+    let hosts = addresses
+        .filter_map(|address| Some(address.rsplit_once(':')?.0.to_owned()))
+        .chain(advertised)
+        .chain([configuration::machine_name(), "localhost".into()])
+        .chain(config.ops_hosts.clone());
+
+    let may_enforce = config.authorization_mode != "off" || !config.listener.is_empty();
+    OpsSecurity {
+        waives_login: config.ops_login == OpsLogin::Waived,
+        hosts: hosts.collect(),
+        is_restricted: Arc::new((config.has_logins() || may_enforce).into()),
+        ..OpsSecurity::default()
+    }
+}
+
+/// The part of the ready line that names the endpoint, which is bound to `address`.
+pub(crate) fn urls(
+    config: &NodeConfig,
+    address: SocketAddr,
+    token: Option<&ConsoleToken>,
+) -> String {
+    let scheme = if config.ops_tls { "https" } else { "http" };
+    let metrics = format!(", metrics on {scheme}://{address}/metrics");
+    if config.ops_console == "off" {
+        return metrics;
+    }
+
+    // The console does not count a URL with 0.0.0.0 as local.
+    let host = match address {
+        _ if !address.ip().is_unspecified() => address.ip(),
+        SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+        SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+    };
+    let console = SocketAddr::new(host, address.port());
+    let fragment = token.map(ConsoleToken::fragment).unwrap_or_default();
+    format!(", console on {scheme}://{console}/{fragment}{metrics}")
+}
+
 /// The console's requests are small, except for a drain's list of partitions.
 const CONSOLE_FRAME_BYTES_MAX: usize = 32 << 20;
 
@@ -62,6 +112,7 @@ const CONSOLE_FRAME_BYTES_MAX: usize = 32 << 20;
 pub(crate) fn start_console(
     config: &NodeConfig,
     sso: Option<Arc<SsoSettings>>,
+    token: Option<&ConsoleToken>,
     node: &Arc<Node>,
     running: &Arc<OnceLock<Shards>>,
 ) -> io::Result<()> {
@@ -74,10 +125,7 @@ pub(crate) fn start_console(
             "write" => Some(Level::Write),
             _ => None,
         },
-        is_public: crate::security::is_public(&config.ops_listen),
-        needs_login: config.ops_login
-            || !config.ops_sso_client_id.is_empty()
-            || config.listeners().any(|it| !it.1.is_open()),
+        token: token.map(ConsoleToken::secret),
     };
 
     highwater_console::start(

@@ -23,7 +23,7 @@ use base64::engine::general_purpose::STANDARD;
 use highwater_broker::identity::{KerberosService, Listener, NodeSecurity};
 use highwater_cli::text_file::SETTINGS_BYTES_MAX;
 use highwater_console::SsoSettings;
-use highwater_meta::config::{Advertise, NodeConfig, Origin};
+use highwater_meta::config::{Advertise, NodeConfig, OpsLogin, Origin};
 use highwater_ops::access::OpsSecurity;
 use highwater_ops::login_health::LoginHealth;
 use highwater_reactor::{ListenerSecurity, PeerSecurity, PeerStep, TransportSecurity, now};
@@ -122,7 +122,7 @@ pub(crate) fn open_ports(config: &NodeConfig) -> Vec<String> {
         .listeners()
         .filter(|it| it.1.is_open())
         .map(|it| (it.0, it.1.address));
-    let ops = (!config.ops_login).then(|| ("ops_listen", config.ops_listen.clone()));
+    let ops = (!config.closes_endpoint()).then(|| ("ops_listen", config.ops_listen.clone()));
     let peers = highwater_meta::config::cluster::peer_address(&config.peer_address)
         .filter(|_| config.peer_tls != "require")
         .map(|it| ("peer_address", it));
@@ -172,6 +172,12 @@ fn warn_about_exposure(config: &NodeConfig, open_ports: &[String]) {
             "anyone who reaches this port can use it without credentials; see docs/security.md"
         );
     }
+    if config.closes_endpoint() && !config.ops_tls && is_public(&config.ops_listen) {
+        tracing::warn!(
+            "ops_listen needs a login and has no TLS, so other hosts get only the status of health checks; \
+             set ops_tls, or open the metrics with ops_login = false"
+        );
+    }
     for (listener, mechanism) in cleartext_listeners(config) {
         tracing::warn!(
             listener,
@@ -190,7 +196,10 @@ fn warn_about_exposure(config: &NodeConfig, open_ports: &[String]) {
 impl Material {
     /// It uses neither the network nor the data directory.
     pub fn load(config: &NodeConfig) -> Result<Material, String> {
-        if config.ops_login && !config.ops_tls && is_public(&config.ops_listen) {
+        if config.ops_login == OpsLogin::Required
+            && !config.ops_tls
+            && is_public(&config.ops_listen)
+        {
             return Err(
                 "ops_login would send passwords in the clear; set ops_tls, or listen on loopback"
                     .into(),
@@ -315,7 +324,7 @@ impl Material {
         if !self.certificates.is_empty() || config.listeners().any(|it| !it.1.is_open()) {
             turn_core_dumps_off()?;
         }
-        let (machine, open) = (configuration::machine_name(), open_ports(config));
+        let open = open_ports(config);
         warn_about_exposure(config, &open);
         self.warn_about_unlisted_authorities();
         let mut transport = TransportSecurity {
@@ -336,27 +345,18 @@ impl Material {
         .join(",");
         let hosts = addresses()
             .map(|it| it.1.0.clone())
-            .chain([machine, "localhost".into()])
-            .chain(config.ops_hosts.clone())
-            .chain(sso::host(config))
-            .collect();
+            .chain(sso::host(config));
         let audit = Some(audit_log::start(config)?);
-        let may_enforce = config.authorization_mode != "off" || !config.listener.is_empty();
         let ops = OpsSecurity {
             tls: self.endpoint_keys(),
-            needs_login: config.ops_login,
-            hosts,
-            checks_host: config.ops_login || !config.ops_hosts.is_empty(),
             super_users: config.super_users.clone(),
             tokens: Arc::clone(&self.tokens),
             login_health: Arc::clone(&self.login_health),
             audit: audit.clone(),
-            repeats: Arc::default(),
-            denials: Arc::default(),
-            is_restricted: Arc::new((config.ops_login || may_enforce).into()),
             certificates: self.certificates.clone().into_iter().collect(),
             open_listeners: open.len(),
             failing_reloads: reload::start(config, &self)?,
+            ..crate::ops::security_of(config, hosts)
         };
         let advertised = listeners[0]
             .advertised

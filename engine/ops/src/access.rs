@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use axum::extract::{Request, State};
-use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use highwater_base::mutants::mutant;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_security::audit::{Action, AuditLog, Event, Repeats};
 use highwater_security::authorizer::{Acls, Mode, Subject};
@@ -28,6 +28,7 @@ use tokio::sync::Semaphore;
 use crate::audit::Source;
 use crate::collect::query;
 use crate::login_health::LoginHealth;
+use crate::origin;
 use crate::view::{Restriction, View};
 use crate::{Answer, Node, Question};
 
@@ -35,8 +36,6 @@ use crate::{Answer, Node, Question};
 const PROBES: [&str; 3] = ["/health", "/ready", "/in-sync"];
 /// Every permitted read of these is in the audit log.
 const AUDITED: [&str; 2] = ["/v1/config", "/v1/connections"];
-/// Why a request that fails [`is_own_host`] is rejected.
-pub const FOREIGN_HOST: &str = "the Host header names another host; add it to ops_hosts";
 /// Why a node rejects a request in the state [`Freshness::CutOff`].
 pub const CUT_OFF: &str = "this node is cut off from its cluster, so its users and ACLs may be outdated; \
      use another node, or start the nodes that are down";
@@ -77,6 +76,8 @@ pub enum Freshness {
 /// The rules in force.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AccessRules {
+    /// Some node authenticates its clients, or the mode is not `off`.
+    pub has_logins: bool,
     pub mode: Mode,
     pub acls: Arc<Acls>,
     /// Of the user in the question, or a decoy.
@@ -97,11 +98,10 @@ impl AccessRules {
 #[derive(Clone, Debug, Default)]
 pub struct OpsSecurity {
     pub tls: Option<Arc<Keys>>,
-    pub needs_login: bool,
+    /// `ops_login` is false, which opens all routes but those of the console.
+    pub waives_login: bool,
     /// The names that `Host` may have.
     pub hosts: Vec<String>,
-    /// The console always checks.
-    pub checks_host: bool,
     pub super_users: Vec<String>,
     pub tokens: Arc<Issuers>,
     pub login_health: Arc<LoginHealth>,
@@ -129,6 +129,26 @@ pub struct Expiry<'a> {
 }
 
 impl OpsSecurity {
+    fn needs_login(&self, rules: &AccessRules) -> bool {
+        rules.has_logins && !self.waives_login && !mutant("A80")
+    }
+
+    /// Checks that credentials can have come with a request without being exposed.
+    ///
+    /// # Errors
+    /// They cannot. The status is not 401, which would make a browser ask for a password.
+    pub fn check_confidential(
+        &self,
+        address: IpAddr,
+        headers: &HeaderMap,
+    ) -> Result<(), Rejection> {
+        if self.tls.is_some() {
+            return Ok(());
+        }
+        origin::check_unencrypted_login(address, headers)
+            .map_err(|why| (StatusCode::FORBIDDEN, why.into()))
+    }
+
     pub(crate) fn tokens_with_unknown_groups(&self) -> u64 {
         let issuers = self.tokens.0.iter();
         issuers
@@ -194,20 +214,6 @@ pub fn claim_of(headers: &HeaderMap) -> Claim {
     }
 }
 
-/// A page whose DNS name was rebound to this node has a foreign name.
-#[must_use]
-pub fn is_own_host(hosts: &[String], headers: &HeaderMap) -> bool {
-    let authority = headers
-        .get(header::HOST)
-        .and_then(|it| Authority::try_from(it.as_bytes()).ok());
-    authority.is_some_and(|it| {
-        it.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-            || hosts
-                .iter()
-                .any(|host| host.eq_ignore_ascii_case(it.host()))
-    })
-}
-
 fn accepts(node: &Node, user: &str, password: &Secret, credential: &Credential) -> bool {
     let mut known = node
         .remembered
@@ -246,39 +252,55 @@ pub async fn rules_for(node: &Node, user: &str) -> Result<Box<AccessRules>, Stri
                 .store(true, Ordering::Relaxed);
             Err(crate::cluster::NOT_JOINED.into())
         }
-        Ok(Answer::Access(rules)) => Ok(rules),
+        Ok(Answer::Access(rules)) => {
+            let security = &node.facts.security;
+            let is_restricted = security.needs_login(&rules) || rules.mode == Mode::Enforce;
+            security
+                .is_restricted
+                .store(is_restricted, Ordering::Relaxed);
+            Ok(rules)
+        }
         Ok(_) => Err("core 0 answered another question".into()),
         Err(silent) => Err(silent.to_string()),
     }
 }
 
+/// Whether a request may be served although no core tells the rules.
+fn is_open_without_rules(node: &Node, path: &str) -> bool {
+    // A starting node has yet to read its cluster's rules. Only the settings could be served before that.
+    let security = &node.facts.security;
+    let is_unknown = node.cores().is_err() && path == "/v1/config" && !security.waives_login;
+    !is_unknown && !security.is_restricted.load(Ordering::Relaxed)
+}
+
 async fn authorize(
     node: &Node,
     source: &Source,
-    claim: Claim,
+    headers: &HeaderMap,
 ) -> Result<Option<Restriction>, Rejection> {
     let security = &node.facts.security;
+    origin::check_host(&security.hosts, headers).map_err(|why| (StatusCode::FORBIDDEN, why))?;
+
+    let claim = claim_of(headers);
     let rules = match rules_for(node, claim.user()).await {
         Ok(rules) => rules,
-        Err(why) if security.is_restricted.load(Ordering::Relaxed) => {
-            return Err((StatusCode::SERVICE_UNAVAILABLE, why));
-        }
-        Err(_) => return Ok(None),
+        Err(_) if is_open_without_rules(node, &source.path) => return Ok(None),
+        Err(why) => return Err((StatusCode::SERVICE_UNAVAILABLE, why)),
     };
-    let is_restricted = security.needs_login || rules.mode == Mode::Enforce;
-    security
-        .is_restricted
-        .store(is_restricted, Ordering::Relaxed);
-    let subject = match &claim {
-        Claim::Nothing if security.needs_login => {
+
+    if security.needs_login(&rules) {
+        security.check_confidential(source.address, headers)?;
+        if let Claim::Nothing = claim {
             return Err((
                 StatusCode::UNAUTHORIZED,
-                "log in with a password or a token".into(),
+                "log in with a password or a token; see ops_login".into(),
             ));
         }
-        _ if !security.needs_login && rules.mode == Mode::Off => return Ok(None),
-        _ => verify(node, source, &claim, &rules).await?,
-    };
+    } else if rules.mode == Mode::Off {
+        return Ok(None);
+    }
+
+    let subject = verify(node, source, &claim, &rules).await?;
     check_right(security, &rules, &subject, source)?;
     Ok(Some(Restriction::new(&rules, subject, source)))
 }
@@ -292,12 +314,7 @@ pub(crate) async fn guard(
 ) -> Response {
     let source = Source::new(address, request.uri().path(), request.headers());
     let (method, path) = (request.method().clone(), &source.path[..]);
-    let verdict = match node.facts.security.checks_host {
-        true if !is_own_host(&node.facts.security.hosts, request.headers()) => {
-            Err((StatusCode::FORBIDDEN, FOREIGN_HOST.into()))
-        }
-        _ => authorize(&node, &source, claim_of(request.headers())).await,
-    };
+    let verdict = authorize(&node, &source, request.headers()).await;
     let restriction = verdict.as_ref().ok().cloned().flatten();
     request.extensions_mut().insert(View {
         node: Arc::clone(&node),

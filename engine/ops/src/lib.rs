@@ -20,6 +20,7 @@ pub mod inspection;
 pub mod login_health;
 pub mod metrics;
 pub mod node;
+pub mod origin;
 pub mod refusals;
 pub mod server;
 #[cfg(test)]

@@ -187,7 +187,9 @@ pub(crate) fn get<T: DeserializeOwned>(
         .get(address, path)
         .map_err(|error| format!("{address}: {error}"))?;
     if !status.is_success() {
-        return Err(format!("{address}: {status}"));
+        let body: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        let why = body["error"].as_str().map(|it| format!(": {it}"));
+        return Err(format!("{address}: {status}{}", why.unwrap_or_default()));
     }
     serde_json::from_slice(&body)
         .map_err(|error| format!("{address} is not a Highwater operations endpoint: {error}"))
@@ -203,14 +205,5 @@ pub(super) fn sample(agent: &OpsClient, address: &str, at_ns: u64) -> Result<Sam
         connections: get(agent, address, "/v1/connections")?,
         slow: get(agent, address, "/v1/slow-requests")?,
         ..cores
-    })
-}
-
-/// Where an endpoint that listens on `listener` is reached, of a broker that clients reach at `host`.
-pub(crate) fn address_of(listener: &str, host: &str) -> Option<String> {
-    Some(match listener.rsplit_once(':')? {
-        ("0.0.0.0" | "[::]", port) if host.contains(':') => format!("[{host}]:{port}"),
-        ("0.0.0.0" | "[::]", port) => format!("{host}:{port}"),
-        _ => listener.to_string(),
     })
 }

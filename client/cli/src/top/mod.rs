@@ -46,7 +46,8 @@ replication until enough other nodes have it, reply until the kernel has the res
 whole requests without the reply. Percentiles are as exact as the buckets of /metrics.
 
 Nodes and groups are read over the Kafka protocol, the rest from each node's ops_listen. That is on
-127.0.0.1 by default: run top on the node, let it listen on 0.0.0.0, or name a tunnel to it.")]
+127.0.0.1 by default: run top on the node, let it listen on 0.0.0.0, or name a tunnel to it. If it needs
+a login, top sends its credentials over HTTPS, to a node on this machine, or into a named tunnel.")]
 pub struct TopArguments {
     /// Refresh interval.
     #[arg(short = 'd', long, value_name = "DURATION", value_parser = duration, default_value = "1s")]
@@ -58,12 +59,15 @@ pub struct TopArguments {
     #[arg(long, value_name = "HOST:PORT", value_parser = crate::http::ops_address)]
     ops_address: Vec<String>,
     #[command(flatten)]
+    ops_login: crate::http::OpsLogin,
+    #[command(flatten)]
     common: Common,
 }
 
 pub(crate) async fn run(arguments: TopArguments) -> Result<(), CommandError> {
     let client = arguments.common.connect.connect().await?;
-    let mut sampler = Sampler::new(client, arguments.ops_address).await?;
+    let agent = arguments.ops_login.client(client.security())?;
+    let mut sampler = Sampler::new(client, agent, arguments.ops_address).await?;
     let (interval, json) = (arguments.interval.max(INTERVAL_MIN), arguments.common.json);
     let first = sampler.view().await;
     if arguments.once || json || !stdout().is_terminal() || !stdin().is_terminal() {

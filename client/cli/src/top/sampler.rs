@@ -56,10 +56,15 @@ async fn in_time<T>(asked: impl Future<Output = Result<T, CommandError>>) -> Res
 
 impl Sampler {
     /// `given` are endpoints beside those that brokers name.
-    pub async fn new(client: Client, given: Vec<String>) -> Result<Sampler, CommandError> {
+    pub async fn new(
+        client: Client,
+        mut agent: OpsClient,
+        given: Vec<String>,
+    ) -> Result<Sampler, CommandError> {
+        given.iter().for_each(|address| agent.add_named(address));
         Ok(Sampler {
             cluster: client.call(Target::Any, &DescribeCluster).await?,
-            agent: OpsClient::new(client.security()),
+            agent,
             client,
             given,
             endpoints: BTreeMap::new(),
@@ -144,7 +149,7 @@ impl Sampler {
                 None => "it advertises no operations endpoint".to_string(),
             };
             problems.push(format!(
-                "node {id}: {why}; see its ops_listen, or --ops-address"
+                "node {id}: {why}; see its ops_listen, --ops-address and --ops-config"
             ));
         }
         node
@@ -166,7 +171,7 @@ impl Sampler {
                 .unwrap_or_default();
             let listener = entries.into_iter().find(|entry| entry.name == OPS_LISTENER);
             let address =
-                listener.and_then(|entry| endpoint::address_of(&entry.value?, &broker.host));
+                listener.and_then(|entry| self.agent.add_advertised(&entry.value?, &broker.host));
             self.endpoints
                 .extend(address.map(|address| (broker.id, address)));
         }

@@ -96,8 +96,12 @@ impl Core {
     /// For a request to the operations endpoint.
     pub fn access_rules(&self, user: &str) -> AccessRules {
         let known = &self.image.security;
+        let has_logins = known.mode != Mode::Off
+            || self.node.config.has_logins()
+            || self.image.has_logins_on_other_nodes() && !mutant("A84");
         AccessRules {
-            freshness: freshness::freshness(self),
+            has_logins,
+            freshness: freshness::endpoint_freshness(self, has_logins),
             mode: known.mode,
             acls: Arc::clone(&known.acls),
             credential: self.credential_or_decoy(user, None),

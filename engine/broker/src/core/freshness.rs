@@ -4,6 +4,7 @@
 //! file, and someone has to diagnose the outage. It forwards no client's change in either state.
 
 use highwater_base::mutants::mutant;
+use highwater_meta::config::OpsLogin;
 use highwater_ops::access::Freshness;
 use highwater_port::ConnectionId;
 use highwater_security::authorizer::{Mode, NODE_PRINCIPAL, Subject};
@@ -13,7 +14,7 @@ use crate::core::Core;
 /// Whether users or ACLs decide what this node allows.
 fn checks_users(core: &Core) -> bool {
     core.image.security.mode == Mode::Enforce
-        || core.node.config.ops_login
+        || core.node.config.ops_login == OpsLogin::Required
         || core
             .node
             .security
@@ -29,13 +30,23 @@ pub(crate) fn may_check_users(core: &Core) -> bool {
 
 /// A node that checks nobody is always current.
 pub(crate) fn freshness(core: &Core) -> Freshness {
-    if may_check_users(core) && core.is_joining() && !mutant("A52") {
+    state(core, checks_users(core))
+}
+
+fn state(core: &Core, checks_users: bool) -> Freshness {
+    if (checks_users || may_check_users(core)) && core.is_joining() && !mutant("A52") {
         Freshness::Joining
-    } else if checks_users(core) && core.is_isolated() && !mutant("A53") {
+    } else if checks_users && core.is_isolated() && !mutant("A53") {
         Freshness::CutOff
     } else {
         Freshness::Current
     }
+}
+
+/// The same for the endpoint, which may check users although no listener of this node does.
+pub(crate) fn endpoint_freshness(core: &Core, has_logins: bool) -> Freshness {
+    let needs_login = has_logins && core.node.config.ops_login != OpsLogin::Waived;
+    state(core, needs_login || checks_users(core))
 }
 
 /// Whether this principal has to use another node. Closing its connection makes stock clients do so.

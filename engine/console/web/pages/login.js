@@ -1,8 +1,9 @@
 // Logging in with a password, a token or single sign-on, and logging out.
 
-import { send } from "../api.js";
+import { get, send } from "../api.js";
 import { failure, h } from "../dom.js";
-import { form, input } from "../forms.js";
+import { dialog, form, input } from "../forms.js";
+import { saveToken } from "../token.js";
 
 /** @type {Child} */
 let rejection = null;
@@ -23,6 +24,25 @@ export async function finishSingleSignOn() {
   history.replaceState(null, "", location.pathname + (sessionStorage.getItem("page") ?? ""));
   const cause = error && `${error} ${error_description ?? ""}`;
   rejection = await send("POST", "session", { state, code, iss, error: cause }).then(() => null, failure);
+}
+
+/** For a console without a login. */
+export function askForToken() {
+  const content = [
+    h(
+      "p",
+      {},
+      "Records and changes need this node's token. Each start has a new one. It is in the URL that the " +
+        "node printed, and in the file console-token of its data directory.",
+    ),
+    input("Token or URL", "token", { type: "password", required: true }),
+  ];
+  dialog("Enter token", content, "Use token", async ({ token }) => {
+    if (!saveToken(token ?? "")) throw new Error("A token has 32 hexadecimal digits.");
+    if ((await get("session")).needs_token) throw new Error("This is not the node's present token.");
+    dispatchEvent(new Event("session"));
+    return null;
+  });
 }
 
 export function logOut() {

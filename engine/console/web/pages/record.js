@@ -1,9 +1,24 @@
 // One record of a list.
 
-import { query } from "../api.js";
+import { download, query } from "../api.js";
 import { content } from "../content.js";
-import { address, badge, h, muted, notice } from "../dom.js";
+import { address, badge, failure, h, muted, notice } from "../dom.js";
 import { bytes, moment } from "../format.js";
+import { toast } from "../forms.js";
+
+/**
+ * @param {Record<string, unknown>} fields
+ * @param {string} name
+ * @param {string} text
+ */
+function downloadLink(fields, name, text) {
+  const link = h("a", { href: `v1/cluster/download${query(fields)}`, download: name }, text);
+  link.onclick = (event) => {
+    event.preventDefault();
+    download(fields, name).catch((error) => toast(failure(error)));
+  };
+  return link;
+}
 
 /** @type {Record<string, [kind: string, meaning: string]>} */
 const TRANSACTIONS = {
@@ -47,12 +62,9 @@ export function entry(record, topic, shape) {
       h("strong", {}, title),
       record[part]?.schema && badge("muted", record[part].schema),
       record[part] &&
-        h(
-          "a",
-          {
-            href: `v1/cluster/download${query({ topic, partition, offset, part })}`,
-            download: `${topic}-${partition}-${offset}.${part}`,
-          },
+        downloadLink(
+          { topic, partition, offset, part },
+          `${topic}-${partition}-${offset}.${part}`,
           `Download ${part} (${bytes(record[part].size)})`,
         ),
     ),

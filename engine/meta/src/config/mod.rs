@@ -15,6 +15,8 @@ pub mod layers;
 pub mod listeners;
 pub mod log_level;
 pub mod node;
+mod ops_login;
+pub mod protections;
 pub mod replica_selector;
 mod security;
 pub mod shared;
@@ -28,6 +30,7 @@ pub use layers::Origin;
 pub use node::{
     Advertise, ConfigError, ConfigFile, IdlePolicy, IoDriverChoice, LogFormat, NodeConfig,
 };
+pub use ops_login::OpsLogin;
 pub use replica_selector::ReplicaSelector;
 pub use throttle::Throttle;
 pub use topic::TopicConfig;

@@ -6,7 +6,7 @@ use highwater_base::mutants::mutant;
 use highwater_security::authorizer::{MODE_KEY, Mode};
 
 use crate::config::broker::Layer;
-use crate::config::shared::published;
+use crate::config::shared::{HAS_LOGINS, published};
 use crate::image::Image;
 
 impl Image {
@@ -45,6 +45,14 @@ impl Image {
     pub fn has_mode_of_others(&self) -> bool {
         self.run_time_mode().is_none()
             && self.security.file_mode.unwrap_or_default() < self.security.mode
+    }
+
+    /// Whether another registered node has published that it authenticates clients.
+    #[must_use]
+    pub fn has_logins_on_other_nodes(&self) -> bool {
+        let nodes = self.cluster.nodes().map(|it| it.incarnation.node);
+        let mut others = nodes.filter(|node| node.0 != self.node_id);
+        others.any(|node| published(&self.dynamic, node, HAS_LOGINS).is_some())
     }
 
     /// Explains a run-time setting that is weaker than a file's, or files that disagree without one.

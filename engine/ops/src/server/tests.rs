@@ -245,7 +245,7 @@ fn talk(endpoint: &Endpoint, request: &[u8]) -> String {
 }
 
 fn get(endpoint: &Endpoint, path: &str) -> (u16, String) {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: [::1]\r\nConnection: close\r\n\r\n");
     let answer = talk(endpoint, request.as_bytes());
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
@@ -266,7 +266,7 @@ fn a_node_that_starts_is_not_ready_and_has_the_reason() {
         200,
         "it recovers and must not be ended"
     );
-    for path in ["/ready", "/metrics", "/v1/node"] {
+    for path in ["/ready", "/metrics", "/v1/node", "/v1/config"] {
         let (status, body) = get(&endpoint, path);
         assert_eq!(status, 503, "{path}");
         assert!(body.contains("starting"), "{path}: {body}");
@@ -392,16 +392,16 @@ fn what_is_no_request_of_ours_is_refused() {
     let endpoint = serving(1);
     assert_eq!(get(&endpoint, "/v2/node").0, 404);
     let post =
-        b"POST /v1/node HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+        b"POST /v1/node HTTP/1.1\r\nHost: [::1]\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
     assert!(talk(&endpoint, post).starts_with("HTTP/1.1 405"));
     let long = format!(
-        "GET / HTTP/1.1\r\nHost: a\r\nX: {}\r\n\r\n",
+        "GET / HTTP/1.1\r\nHost: [::1]\r\nX: {}\r\n\r\n",
         "a".repeat(2 * HEAD_BYTES_MAX)
     );
     let answer = talk(&endpoint, long.as_bytes());
     assert!(!answer.starts_with("HTTP/1.1 200"), "{answer}");
     let many = format!(
-        "GET / HTTP/1.1\r\nHost: a\r\n{}\r\n",
+        "GET / HTTP/1.1\r\nHost: [::1]\r\n{}\r\n",
         "X: 1\r\n".repeat(HEADERS_MAX + 1)
     );
     assert!(talk(&endpoint, many.as_bytes()).starts_with("HTTP/1.1 431"));

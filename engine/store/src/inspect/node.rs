@@ -57,7 +57,13 @@ pub fn verify_node(boot: &dyn BootDisk, host: &mut dyn VerifyHost) -> NodeFacts 
             ),
             false => matches!(
                 entry.name.as_str(),
-                "superblock" | "lock" | "reserve" | "vote" | "cluster.toml"
+                "superblock"
+                    | "lock"
+                    | "reserve"
+                    | "vote"
+                    | "cluster.toml"
+                    | "console-token"
+                    | "protections.toml"
             ),
         };
         if !is_ours {

@@ -26,8 +26,8 @@ const SCANS_MAX: usize = 100;
 /// Without an authorizer the response is Kafka's, which MirrorMaker relies on.
 fn checked<T>(core: &Core, entry: Result<T, String>) -> Result<T, ChangeError> {
     if core.image.security.mode == Mode::Off {
-        let message = "no authorizer is configured. With ACLs the console needs a login, which \
-                       it accepts only over loopback (as through `ssh -L`) or with ops_tls. So \
+        let message = "no authorizer is configured. With ACLs the console and the metrics need a \
+                       login, over loopback (as through `ssh -L`) or with ops_tls. So \
                        run `highwater user create admin` first; then `highwater config set \
                        --all-brokers authorization.mode=audit` enables them";
         return Err(ChangeError::new(ErrorCode::SecurityDisabled, message));
