@@ -159,13 +159,17 @@ impl Format {
         let parts = match self {
             Format::Json | Format::PrettyJson => {
                 let is_pretty = *self == Format::PrettyJson;
-                return Object {
+                let object = Object {
                     fetched,
                     record,
                     readings: &[None, None],
                     is_pretty,
-                }
-                .push(out);
+                };
+                return if showing.is_terminal {
+                    object.push_printable(out)
+                } else {
+                    object.push(out)
+                };
             }
             Format::Text(parts) => parts,
         };

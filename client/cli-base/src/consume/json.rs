@@ -8,6 +8,7 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use crate::printable;
 use crate::record_json::{KEY, Members, PartNames, VALUE};
 use crate::schemas::Reading;
 
@@ -30,6 +31,15 @@ impl Object<'_> {
             false => serde_json::to_writer(&mut *out, self)?,
         }
         out.push(b'\n');
+        Ok(())
+    }
+
+    /// Like [`push`](Self::push), but also escapes the characters that JSON allows in a string and that
+    /// control a terminal, such as U+009B.
+    pub fn push_printable(&self, out: &mut Vec<u8>) -> std::io::Result<()> {
+        let mut text = Vec::new();
+        self.push(&mut text)?;
+        out.extend(printable::json(&String::from_utf8_lossy(&text)).as_bytes());
         Ok(())
     }
 

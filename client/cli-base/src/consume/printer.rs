@@ -17,7 +17,7 @@ use super::arguments::OutputArguments;
 use super::format::{Format, Showing};
 use super::json::Object;
 use crate::schemas::{Schemas, as_text};
-use crate::{CommandError, printable, raw};
+use crate::{CommandError, raw};
 
 const WRITE_BYTES: usize = 64 << 10;
 
@@ -175,16 +175,14 @@ impl<'a> Printer<'a> {
                     &mut self.text,
                 )?;
             } else {
-                let (is_pretty, mut object) = (self.format == Format::PrettyJson, Vec::new());
+                let is_pretty = self.format == Format::PrettyJson;
                 Object {
                     fetched,
                     record,
                     readings: &readings,
                     is_pretty,
                 }
-                .push(&mut object)?;
-                self.text
-                    .extend(printable::json(&String::from_utf8_lossy(&object)).as_bytes());
+                .push_printable(&mut self.text)?;
             }
             if self.text.len() > WRITE_BYTES {
                 self.out.write_all(self.text.drain(..).as_slice())?;
