@@ -1,6 +1,7 @@
 //! Old committed offsets are removed: those of a group that has had no members for the retention time,
 //! and, each by its own age, those of a group that never had any and those of a topic that a running group
-//! no longer subscribes to. A group without offsets and members is removed, too.
+//! no longer subscribes to. A group without offsets and members is removed, too. The progress of
+//! `highwater group redrive` stays for as long as its topic.
 //!
 //! All groups are looked at once an interval, a few of them in each tick.
 
@@ -10,8 +11,10 @@ use std::sync::Arc;
 
 use highwater_base::Now;
 use highwater_base::mutants::mutant;
+use highwater_wire::REDRIVE_SUFFIX;
 
 use crate::classic::GroupState;
+use crate::consumer::topics::Topics;
 use crate::coordinator::Coordinator;
 use crate::group::Group;
 use crate::log_records::StoredOffset;
@@ -130,8 +133,14 @@ impl Coordinator {
         let mut records = Records::at(now.wall_ms);
         let retention_ms = self.config.offsets_retention_ms;
         let pending = &here.pending_offsets;
-        let all_gone = group.expire(now, retention_ms, budget, pending, &mut records)
-            && pending.keys_of(id).next().is_none();
+        let all_gone = group.expire(
+            now,
+            retention_ms,
+            budget,
+            pending,
+            &self.topics,
+            &mut records,
+        ) && pending.keys_of(id).next().is_none();
         self.counters.offsets_expired += records.count() as u64;
         let before_ms = now.wall_ms.saturating_sub_unsigned(retention_ms);
         let all_gone = group.expire_states(&self.topics, before_ms, &mut records) && all_gone;
@@ -160,6 +169,7 @@ impl Group {
         retention_ms: u64,
         budget: usize,
         pending: &PendingOffsets,
+        topics: &Topics,
         records: &mut Records,
     ) -> bool {
         // Reading the subscriptions compiles their patterns, so it waits until an offset is old enough.
@@ -182,6 +192,12 @@ impl Group {
             .iter()
             .filter(|(topic, _)| !subscribed.contains(&***topic) || mutant("M07"));
         for (topic, slots) in unused {
+            // Without these offsets, the next redrive would send every dead letter of the topic again.
+            if self.is_redrive_progress() && topics.by_name.contains_key(&**topic) {
+                all_gone &= slots.values().all(|slot| slot.latest().is_none());
+                continue;
+            }
+
             for (partition, slot) in slots {
                 let Some(stored) = slot.latest() else {
                     continue;
@@ -202,6 +218,11 @@ impl Group {
             }
         }
         all_gone
+    }
+
+    /// Whether the group holds the progress of `highwater group redrive`, which commits without joining.
+    fn is_redrive_progress(&self) -> bool {
+        self.id.ends_with(REDRIVE_SUFFIX) && self.protocol_type().is_none()
     }
 
     /// The topics whose offsets do not expire; `None` for all.

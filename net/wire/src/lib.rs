@@ -69,6 +69,8 @@ pub const SCRUB_REQUESTED: &str = "log.scrub.requested.ms";
 pub const OPS_LISTENER: &str = "ops.listener";
 /// How the documentation of a configuration key begins that is accepted and ignored. The reason follows.
 pub const NO_EFFECT: &str = "No effect: ";
+/// The offsets of the group with a share group's name and this suffix say which dead letters were resent.
+pub const REDRIVE_SUFFIX: &str = ".redrive";
 
 /// The broker key that turns Highwater's balancer on or off.
 pub const BALANCER_MODE: &str = "balancer.mode";

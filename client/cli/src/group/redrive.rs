@@ -1,7 +1,8 @@
 //! `highwater group redrive`: sends the jobs in a share group's dead letters back to their topics.
 //!
 //! The offsets of another group record how far the letters have been sent back. They are committed after
-//! the jobs are acknowledged, so an interrupted run can repeat some jobs but loses none.
+//! the jobs are acknowledged, so an interrupted run can repeat some jobs but loses none. The coordinator
+//! keeps these offsets for as long as the letters' topic exists.
 
 mod progress;
 
@@ -364,7 +365,7 @@ pub(super) async fn run(arguments: RedriveArguments) -> Result<(), CommandError>
         .into_keys()
         .collect();
 
-    let progress_group = format!("{group}.redrive");
+    let progress_group = format!("{group}{}", highwater_wire::REDRIVE_SUFFIX);
     let call = OffsetFetch {
         group: progress_group.clone(),
         partitions: None,

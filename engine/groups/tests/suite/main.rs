@@ -8,6 +8,7 @@ mod damage;
 mod durability;
 mod origins;
 mod parties;
+mod redrive_progress;
 mod scenarios;
 mod share;
 mod share_starts;
