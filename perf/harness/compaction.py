@@ -82,7 +82,7 @@ class Backlog:
         return json.loads(self.command("topic", "describe", self.topic, "--json"))["partitions"][0]
 
     def set_policy(self, policy: str) -> None:
-        self.command("config", "set", self.topic, f"cleanup.policy={policy}")
+        self.command("config", "set", self.topic, f"cleanup.policy={policy}", "--accept-loss")
 
     def is_compacted(self) -> bool:
         """By the files, since a request would take time from the pass."""

@@ -26,10 +26,11 @@ topic offsets a
 topic create c -p 1 -c cleanup.policy=compact
 produce c --report -m '{"key":"k","value":"v"}'
 topic compact c
+topic erase c --key other --yes
 topic describe c
 topic delete-records a --all --dry-run
 config set a retention.ms=100000
-config set --all-brokers log.retention.ms=100000
+config set --all-brokers log.retention.ms=100000 --accept-loss
 config describe a --all
 config describe --broker 1 --all
 config unset a retention.ms

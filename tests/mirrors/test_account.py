@@ -110,7 +110,7 @@ def test_the_beginnings_of_both_logs_are_compared(args):
 
         command(old, "config", "set", "table", "cleanup.policy=delete", "--yes")
         command(old, "topic", "delete-records", "table", "--before=2", "--yes")
-        command(old, "config", "set", "table", "cleanup.policy=compact", "--yes")
+        command(old, "config", "set", "table", "cleanup.policy=compact", "--accept-loss")
         command(new, "topic", "delete-records", "orders", "--before=90", "--yes")
         mirror.run(*PROMOTE, "--topic=table")
         assert bounds(new, "table") == [2, 2]

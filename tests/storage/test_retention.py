@@ -117,7 +117,7 @@ def floor_holds(server: Any) -> None:
     for topic in ("plain", "tiered"):
         lowering = ("config", "unset", topic, "retention.floor.ms")
         assert preview(server, *lowering)["records"] == PARTITIONS * YOUNG
-        command(server, *lowering)
+        command(server, *lowering, "--accept-loss")
         wait_for_start(server, topic, OLD + YOUNG)
         command(server, "topic", "delete", topic, "--yes")
 
@@ -152,7 +152,7 @@ def test_standalone_node_with_four_shards(args: Namespace, path: Path) -> None:
     with running(args, path / "data", sets=settings(path), cores=4) as broker:
         floor_holds(broker)
         previews_count(broker)
-        command(broker, "config", "set", "--broker=1", "log.retention.ms=2h")
+        command(broker, "config", "set", "--broker=1", "log.retention.ms=2h", "--accept-loss")
         wait_for_start(broker, "plain", OLD)
         wait_for_start(broker, "tiered", OLD)
         found = preview(broker, "config", "unset", "own", "retention.ms")
@@ -198,7 +198,8 @@ def test_defaults_stop_at_the_floor(args: Namespace, path: Path) -> None:
         wait_for_start(broker, "plain", OLD)
         wait_for_start(broker, "tiered", OLD)
 
-        command(broker, "config", "set", "--all-brokers", "log.cleanup.policy=compact")
+        command(broker, "config", "set", "--all-brokers", "log.cleanup.policy=compact",
+                "--accept-loss")
         command(broker, "topic", "create", "keyed", f"--config={FLOOR}")
         command(broker, "topic", "create", "unguarded")
         for topic, kept in (("keyed", "1\n2\n"), ("unguarded", "2\n")):

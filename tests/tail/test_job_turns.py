@@ -118,7 +118,7 @@ def test_the_jobs_of_wide_topics_make_no_long_turn(args):
     with watched(args, "log_cleaner_backoff_ms=100") as node:
         for name in ("wide", "table"):
             many_topics.create_wide(node.connection, name)
-        command(node.broker, "config", "set", "table", "cleanup.policy=compact")
+        command(node.broker, "config", "set", "table", "cleanup.policy=compact", "--accept-loss")
         node.watch("the cleaner's checks", 0.3)
         node.get("/metrics", "/health", "/v1/topics/wide", "/v1/cluster/topics")
 

@@ -226,7 +226,7 @@ def test_compaction_makes_no_long_turn(args, node):
         commands.output(args.binary, *words.split(), address=broker.address, **options)
 
     def compact(attempt):
-        highwater(f"config set table-{attempt} cleanup.policy=compact")
+        highwater(f"config set table-{attempt} cleanup.policy=compact --accept-loss")
         highwater(f"topic compact table-{attempt}")
 
     for attempt in range(ATTEMPTS):

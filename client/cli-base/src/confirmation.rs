@@ -41,6 +41,36 @@ impl Execution {
     }
 }
 
+/// For commands that can lose acknowledged records although their name does not ask for that.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct LossConsent {
+    /// Go on although records are lost. A dry run counts them.
+    #[arg(long)]
+    accept_loss: bool,
+}
+
+impl LossConsent {
+    /// Whether the command has `--accept-loss`.
+    #[must_use]
+    pub fn is_given(self) -> bool {
+        self.accept_loss
+    }
+
+    /// Checks that the user has accepted `loss`, a phrase like "deletes 700 records". `--yes` does not
+    /// accept it, because scripts pass that flag to every command.
+    ///
+    /// # Errors
+    /// The command lacks `--accept-loss`.
+    pub fn require(self, loss: &str) -> Result<(), CommandError> {
+        if self.accept_loss {
+            return Ok(());
+        }
+        Err(CommandError::Failed(format!(
+            "this {loss}, so nothing was changed; pass --accept-loss to go on"
+        )))
+    }
+}
+
 /// For commands that do not prompt: they delete no last copy of a record, or scripts already run them.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Preview {
@@ -65,6 +95,12 @@ impl Confirmation {
     pub fn if_attended(yes: bool, dry_run: bool) -> Confirmation {
         let is_attended = io::stdin().is_terminal() && io::stderr().is_terminal();
         Confirmation { yes, dry_run }.implied(!is_attended)
+    }
+
+    /// Whether [`allows`](Self::allows) would go ahead without asking anybody.
+    #[must_use]
+    pub fn is_unasked(self) -> bool {
+        self.yes && !self.dry_run
     }
 
     /// Skips the confirmation if there is no terminal and every target was named literally. This is for

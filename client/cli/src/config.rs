@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::CommandError;
 use crate::arguments::{Common, key_value};
-use crate::confirmation::Confirmation;
+use crate::confirmation::{Confirmation, LossConsent};
 use crate::names::{Names, Syntax};
 use crate::output::{Lean, Table, print_either};
 use crate::watch::{Report, Watched};
@@ -44,7 +44,10 @@ pub enum ConfigCommand {
   highwater config set orders retention.floor.ms=30d      nothing deletes younger records
   highwater config set orders 'clicks-*' retention.bytes=1073741824 compression.type=zstd
   highwater config set --broker 1 log.retention.ms=86400000   for topics without an override
-  highwater config set --all-brokers message.max.bytes=2097152 --validate-only")]
+  highwater config set --all-brokers message.max.bytes=2097152 --validate-only
+
+If the change deletes records, the command counts them first, and asks on a terminal. In a script or
+with --yes it needs --accept-loss, unless it sets retention.ms or retention.bytes of named topics.")]
     Set {
         #[command(flatten)]
         common: Common,
@@ -57,7 +60,10 @@ pub enum ConfigCommand {
     /// Return configuration of a topic or of running brokers to its default.
     #[command(after_help = "Examples:
   highwater config unset orders retention.ms
-  highwater config unset --broker 1 log.retention.ms")]
+  highwater config unset --broker 1 log.retention.ms
+
+If the default deletes records, the command counts them first, and asks on a terminal. In a script or
+with --yes it needs --accept-loss.")]
     Unset {
         #[command(flatten)]
         common: Common,
@@ -84,6 +90,8 @@ pub struct Change {
     /// Do not prompt on a terminal if the change deletes records.
     #[arg(short, long)]
     yes: bool,
+    #[command(flatten)]
+    consent: LossConsent,
     #[command(flatten)]
     syntax: Syntax,
 }
@@ -185,16 +193,19 @@ pub(crate) async fn run(command: ConfigCommand) -> Result<(), CommandError> {
     }
     let client = common.connect.connect().await?;
     let resources = resources(&client, change.brokers(), (&topics, change.syntax)).await?;
-    alter_all(&client, &common, &change, resources, &changes).await
+    let is_literal = Names::parse(&topics, change.syntax)?.is_literal();
+    alter_all(&client, &common, &change, resources, &changes, is_literal).await
 }
 
-/// Says what the changes delete, asks once on a terminal, and then makes them in order.
+/// Says what the changes delete, has that accepted once, and then makes them in order. `is_literal` says
+/// that no pattern has selected the topics.
 async fn alter_all(
     client: &Client,
     common: &Common,
     flags: &Change,
     resources: Vec<ConfigResource>,
     changes: &[AlterConfig],
+    is_literal: bool,
 ) -> Result<(), CommandError> {
     let mut survey = Survey::new(client);
     let (mut plan, mut ending) = (Vec::new(), Ok(()));
@@ -221,9 +232,20 @@ async fn alter_all(
     if flags.validate_only && total.is_harmless() && !total.partitions.is_empty() {
         crate::output::warn("This keeps less than before, but deletes no record yet.");
     }
-    Confirmation::if_attended(flags.yes, flags.validate_only)
-        .implied(total.is_harmless())
-        .allows(&format!("delete {}", total.amount()))?;
+
+    // An answer to the question accepts the count. Where nobody is asked, a warning would come too late.
+    let confirmation = Confirmation::if_attended(flags.yes, flags.validate_only)
+        .implied(total.is_harmless() || flags.consent.is_given());
+    let is_requested = is_literal
+        && plan
+            .iter()
+            .all(|(call, _)| Proposal::of_settings(call).names_its_deletion());
+    if confirmation.is_unasked() && !total.is_harmless() && !is_requested {
+        flags
+            .consent
+            .require(&format!("deletes {}", total.amount()))?;
+    }
+    confirmation.allows(&format!("delete {}", total.amount()))?;
 
     for (call, forecast) in &plan {
         alter(client, common, call, forecast).await?;

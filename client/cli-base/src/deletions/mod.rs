@@ -92,15 +92,32 @@ impl Proposal {
 
     /// False if the change deletes nothing in any cluster.
     pub fn may_delete(&self) -> bool {
-        let is_deleting = |key: &str| {
-            DELETING_KEYS.contains(
-                &key.trim_start_matches("log.")
-                    .trim_start_matches("cleaner."),
-            )
-        };
         self.settings()
             .is_none_or(|settings| settings.iter().any(|(key, _)| is_deleting(key)))
     }
+
+    /// Whether the change itself says which records of which topic are to go. Of the settings, only a
+    /// topic's own retention limit does. With any other, that depends on values that are not named.
+    pub fn names_its_deletion(&self) -> bool {
+        let is_limit = |(key, value): &(String, Option<String>)| {
+            value.is_some() && matches!(&key[..], "retention.ms" | "retention.bytes")
+        };
+        match self {
+            Proposal::TopicSettings { settings, .. } => settings
+                .iter()
+                .all(|setting| is_limit(setting) || !is_deleting(&setting.0)),
+            Proposal::BrokerSettings { .. } => false,
+            Proposal::DeleteTopic { .. } | Proposal::DeleteRecords { .. } => true,
+        }
+    }
+}
+
+/// Whether a topic key or a broker key can delete records.
+fn is_deleting(key: &str) -> bool {
+    DELETING_KEYS.contains(
+        &key.trim_start_matches("log.")
+            .trim_start_matches("cleaner."),
+    )
 }
 
 /// The way to the brokers: a client's connections, or the console's relay.
