@@ -115,6 +115,10 @@ def test_an_unmounted_volume_loses_no_only_copy(args: Namespace, directory: Path
         assert "is running" in cluster.run("cluster", "replace", 3, "--yes", code=1)
         cluster.lose_disk(3)
         until(lambda: "is down" in cluster.findings(), "node 3 is missed")
+        plan = cluster.json("cluster", "replace", 3, "--dry-run")
+        lost = [(it["topic"], it["records"]) for it in plan["may_lose"]]
+        only_there = sum(list(it) == [3] for it in replicas(cluster, "single"))
+        assert lost and lost == only_there * [("single", "all")], plan
         assert "--accept-loss" in cluster.run("cluster", "replace", 3, "--yes", code=1)
         cluster.begin(4, "--node-id", 3).logs("node_id 3 belongs to")
         cluster.run("cluster", "replace", 3, "--yes", "--accept-loss")

@@ -201,12 +201,15 @@ def test_a_survivor_is_recovered_and_new_nodes_join_it(args: Namespace, director
 
         before = contents(lab.data(1))
         report = lab.recover(1)
-        assert contents(lab.data(1)) == before, "the dry run has changed the directory"
+        refusal = commands.output(args.binary, *words, "--yes", code=1)
+        assert "1 partition " in refusal and "elsewhere-0" in refusal, refusal
+        assert "pass --accept-loss" in refusal, refusal
+        assert contents(lab.data(1)) == before, "the dry run or the refusal has written"
         losses = {it["topic"]: it["may_lose"] for it in report["partitions"]}
         assert (losses["orders"], losses["elsewhere"]) == ("newest", "all"), report
         assert report["removed_nodes"] == [2, 3] and not report["executed"], report
-        lab.recover(1, "--execute")
-        assert "highwater serve" in lab.command(*words), "it can be repeated"
+        lab.recover(1, "--execute", "--accept-loss")
+        assert "highwater serve" in lab.command(*words, "--accept-loss"), "it can be repeated"
         lab.start(1)
         lab.produce("orders", "c")
         lab.produce("elsewhere", "new")

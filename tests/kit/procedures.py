@@ -79,7 +79,7 @@ def recover(cluster, topic):
     """A topic that is about to have no leader goes on with what is left of it."""
     words = ("partition", "recover", topic)
     until(lambda: json.loads(command(cluster, *words, "--json"))["partitions"], "it has no leader")
-    command(cluster, *words, "--execute")
+    command(cluster, *words, "--execute", "--accept-loss")
 
 
 def metric(cluster, node, name):

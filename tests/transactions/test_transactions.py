@@ -104,7 +104,7 @@ def test_state_outlasts_kills_stops_and_compaction(args: Namespace, directory: P
         reads(broker, "a1", "b1", "c1")
         with broker.connect() as connection:
             until(lambda: groups.offset_fetch(connection, "t", "t", [0]) == (0, {0: 7}), "offset")
-        command(broker, "config", "set", "t", "cleanup.policy=compact")
+        command(broker, "config", "set", "t", "cleanup.policy=compact", "--accept-loss")
         command(broker, "topic", "compact", "t")
         broker.kill()
         broker.start_again()
@@ -350,7 +350,8 @@ def test_cluster_recover_ends_records_and_offsets(args: Namespace, directory: Pa
         write(one, "undecided")
         assert one.send_offset(7) == 0
         cluster.kill()
-        command(cluster, "cluster", "recover", "--data-dir", cluster[1].data_dir, "--execute")
+        command(cluster, "cluster", "recover", "--data-dir", cluster[1].data_dir, "--execute",
+                "--accept-loss")
         cluster.start_again([1])
         write(start(cluster[1], "one"), "later", True)
         reads(cluster[1], "later")

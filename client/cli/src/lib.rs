@@ -13,7 +13,9 @@ mod acl;
 mod cluster;
 pub mod completion;
 mod config;
+mod corruption;
 mod debug;
+mod erasure;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod group;

@@ -6,6 +6,7 @@ use highwater_client::{ClientError, ErrorCode};
 use serde_json::json;
 
 use crate::CommandError;
+use crate::corruption::Corruption;
 use crate::output::print_either;
 
 /// In DeleteRecords of a damaged partition of offsets: what is known is all there is.
@@ -36,16 +37,42 @@ async fn begin_anew(client: &Client, loss: &Loss<'_>) -> Result<(), CommandError
     Ok(print_either(loss.json, &document, text)?)
 }
 
+/// The partitions that are named, or else all. `None` if the topic does not exist.
+async fn chosen(
+    client: &Client,
+    topic: &str,
+    named: &[i32],
+) -> Result<Option<Vec<i32>>, CommandError> {
+    match client.topic_partitions(topic).await {
+        Err(ClientError::UnknownTopic { .. }) => Ok(None),
+        Err(error) => Err(error.into()),
+        Ok(count) if named.is_empty() => Ok(Some((0..count).collect())),
+        Ok(_) => Ok(Some(named.to_vec())),
+    }
+}
+
+/// Says how many corrupt records the named partitions have, or all if none is named. Returns that number if
+/// it is known, which it is not for a topic that may be lost as a whole.
+pub(crate) async fn announce(
+    client: &Client,
+    topic: &str,
+    named: &[i32],
+) -> Result<Option<u64>, CommandError> {
+    let Some(partitions) = chosen(client, topic, named).await? else {
+        return Ok(None);
+    };
+    let corruption = Corruption::count(client, topic, &partitions).await;
+    corruption.announce();
+    Ok(corruption.records())
+}
+
 pub(crate) async fn accept(client: &Client, loss: &Loss<'_>) -> Result<(), CommandError> {
     let topic = loss.topic;
-    let count = match client.topic_partitions(topic).await {
-        Err(ClientError::UnknownTopic { .. }) => return begin_anew(client, loss).await,
-        count => count?,
+    let Some(wanted) = chosen(client, topic, loss.partitions).await? else {
+        return begin_anew(client, loss).await;
     };
-    let wanted = match loss.partitions.is_empty() {
-        true => (0..count).collect(),
-        false => loss.partitions.to_vec(),
-    };
+    let lost = announce(client, topic, &wanted).await?;
+
     let (mut text, mut accepted) = (String::new(), Vec::new());
     for partition in wanted {
         let call = DeleteRecords {
@@ -81,6 +108,6 @@ pub(crate) async fn accept(client: &Client, loss: &Loss<'_>) -> Result<(), Comma
     if accepted.is_empty() {
         text.push_str(&format!("No data is lost in {topic}\n"));
     }
-    let document = json!({"executed": true, "accepted": accepted});
+    let document = json!({"executed": true, "accepted": accepted, "lost_records": lost});
     Ok(print_either(loss.json, &document, &text)?)
 }

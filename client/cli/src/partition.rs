@@ -69,8 +69,11 @@ pub enum PartitionCommand {
     /// Run an unclean leader election for partitions that have lost too many replicas. This may lose
     /// acknowledged records. A dry run unless --execute is given.
     #[command(after_help = "Examples:
-  highwater partition recover                      list leaderless partitions and the risks
-  highwater partition recover orders 0 --execute")]
+  highwater partition recover       list leaderless partitions, and what each keeps and may lose
+  highwater partition recover orders 0 --execute
+
+--execute also needs --accept-loss if no complete replica of a partition is available, or if a group
+has committed an offset beyond what the available replicas are known to have.")]
     Recover(recover::RecoverArguments),
     /// Spread replicas, preferred leaders and bytes evenly over the brokers now, with the plan of the
     /// automatic balancer.

@@ -7,7 +7,7 @@ use highwater_cli_base::coordinators;
 use highwater_client::ClientError;
 use highwater_client::calls::{
     AbortInPartition, DescribeProducers, DescribeTransaction, DescribedTransaction,
-    InitTransactions, ListTransactions, ListedTransaction,
+    InitTransactions, ListTransactions, ListedTransaction, OffsetSpec,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::driver::{Coordinators, Responses};
@@ -17,8 +17,9 @@ use serde_json::{Value, json};
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, Execution};
-use crate::loss::{Loss, accept};
-use crate::output::{Lean, Table, age, or_dash, print_either, warn};
+use crate::loss::{Loss, accept, announce};
+use crate::offsets::all_offsets;
+use crate::output::{Lean, Table, age, counted, or_dash, print_either, warn};
 use crate::watch::{Report, Watched};
 
 pub(crate) const HELP: &str = "Examples:
@@ -135,12 +136,14 @@ pub(crate) async fn run(command: TransactionCommand) -> Result<(), CommandError>
             accept(&common.connect.connect().await?, &loss).await
         }
         TransactionCommand::AcceptLoss { common, .. } => {
+            let client = common.connect.connect().await?;
+            let lost = announce(&client, COORDINATORS.topic, &[]).await?;
             let text = "Nothing was changed. In corrupt partitions of __transaction_state, --execute ends \
                         the transactions whose last record may be lost, and their producers have to start \
                         again. Leaders then abort the transactions that no coordinator knows\n";
             Ok(print_either(
                 common.json,
-                &json!({"executed": false}),
+                &json!({"executed": false, "lost_records": lost}),
                 text,
             )?)
         }
@@ -333,6 +336,47 @@ async fn describe(client: &Client, id: &str) -> Result<Report, CommandError> {
     Ok(Report::new(document, table.render()))
 }
 
+/// The offsets of a partition from the beginning of a producer's open transaction on. `None` if its leader
+/// does not tell.
+async fn open_offsets(client: &Client, producer_id: i64, at: &TopicPartition) -> Option<u64> {
+    let call = DescribeProducers {
+        partition: at.clone(),
+    };
+    let producers = client
+        .call_leader(&at.topic, at.partition, &call)
+        .await
+        .ok()?;
+    let producer = producers.iter().find(|it| it.producer.id == producer_id);
+    let Some(start) = producer.and_then(|it| it.open_from) else {
+        return Some(0);
+    };
+
+    let ends = all_offsets(client, &at.topic, &[at.partition], OffsetSpec::End)
+        .await
+        .ok()?;
+    Some((ends.first()? - start).max(0).unsigned_abs())
+}
+
+/// Says how many records an abort discards. The number is an upper bound, because the records of other
+/// producers lie between them.
+async fn announce_abort(client: &Client, producer_id: i64, partitions: &[TopicPartition]) {
+    let mut records = Some(0);
+    for at in partitions {
+        // One leader that is down makes the number unknown, so the command waits for no second one.
+        let Some(sum) = records else { break };
+        records = open_offsets(client, producer_id, at)
+            .await
+            .map(|open| sum + open);
+    }
+
+    let amount = records.map_or_else(
+        || "an unknown number of records".to_owned(),
+        |records| format!("up to {}", counted(records, "record")),
+    );
+    let partitions = counted(partitions.len() as u64, "partition");
+    warn(&format!("This discards {amount} in {partitions}."));
+}
+
 async fn abort(arguments: AbortArguments) -> Result<(), CommandError> {
     let (client, confirmation) = (
         arguments.common.connect.connect().await?,
@@ -363,6 +407,7 @@ async fn abort(arguments: AbortArguments) -> Result<(), CommandError> {
                     it.state
                 )));
             }
+            announce_abort(&client, it.producer.id, &it.partitions).await;
             let is_allowed = confirmation.allows(&format!(
                 "abort the transaction of {id:?} and fence its producer"
             ))?;
@@ -399,8 +444,6 @@ async fn abort_hanging(
     offset: i64,
     confirmation: Confirmation,
 ) -> Result<bool, CommandError> {
-    let is_allowed =
-        confirmation.allows(&format!("abort the transaction at offset {offset} of {at}"))?;
     let find = async || {
         let producers = client
             .call_leader(
@@ -421,6 +464,9 @@ async fn abort_hanging(
             })
     };
     let producer_id = find().await?.producer.id;
+    announce_abort(client, producer_id, std::slice::from_ref(&at)).await;
+    let is_allowed =
+        confirmation.allows(&format!("abort the transaction at offset {offset} of {at}"))?;
 
     // An absent coordinator may have committed the transaction in other partitions.
     let open = listed(client, open_states()).await?;

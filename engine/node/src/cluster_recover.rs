@@ -9,7 +9,8 @@ use highwater_base::disk::BootDisk;
 use highwater_base::{DiskId, Epoch, NodeId};
 use highwater_broker::boot::recovery::{Survivor, make_only_voter, marked_end};
 use highwater_broker::cluster::copying::COPY_PATH;
-use highwater_cli_base::output::{Lean, Table, plain};
+use highwater_cli_base::confirmation::{LossConsent, some_of};
+use highwater_cli_base::output::{Lean, Table, counted, plain};
 use highwater_gossip::discovery::Voter;
 use highwater_reactor::{OsBootDisk, lock_data_dir};
 use highwater_security::acl::{Acl, AclFilter};
@@ -26,7 +27,8 @@ use crate::stored_metadata::StoredMetadata;
 pub const HELP: &str = "\
 Use it only if most voters have lost their disks for good, or to restore a cluster from the backup of one
 node. Acknowledged records that this node lacks are lost, and the other nodes' data directories can never
-join again. Stop all nodes first. docs/operations.md has the procedure.
+join again. If this node lacks a whole partition, --execute also needs --accept-loss. Stop all nodes
+first. docs/operations.md has the procedure.
 
 Examples:
   highwater cluster recover --data-dir /var/lib/highwater              what would be kept and lost
@@ -43,6 +45,8 @@ pub struct RecoverArgs {
     address: Option<String>,
     #[command(flatten)]
     execution: highwater_cli::Execution,
+    #[command(flatten)]
+    consent: LossConsent,
     /// Print the report as one JSON object.
     #[arg(long)]
     json: bool,
@@ -87,6 +91,26 @@ struct Report {
     acls: Vec<Acl>,
     /// Unless the node's file gets a stricter one.
     authorization_mode: &'static str,
+}
+
+impl Report {
+    /// A phrase for the partitions that lose more than the unknown end of their logs, if there are any.
+    /// Only the lost nodes knew the number of their records.
+    fn known_loss(&self) -> Option<String> {
+        let names: Vec<String> = self
+            .partitions
+            .iter()
+            .filter(|it| it.may_lose != Loss::Newest && !it.tiered)
+            .map(|it| format!("{}-{}", it.topic, it.partition))
+            .collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "gives up the records of {} without a complete replica on this node ({})",
+                counted(names.len() as u64, "partition"),
+                some_of(&names)
+            )
+        })
+    }
 }
 
 /// Reads the directory as the next startup would find it, and changes nothing.
@@ -153,7 +177,8 @@ fn inspect(disk: &OsBootDisk, superblock: &Superblock, address: String) -> Resul
 /// Runs the command, and returns what it prints.
 ///
 /// # Errors
-/// The directory is in use, belongs to no cluster, lacks whole metadata, or cannot be written.
+/// The directory is in use, belongs to no cluster, lacks whole metadata, or cannot be written. Or the loss
+/// is not accepted.
 pub fn recover(args: &RecoverArgs) -> Result<String, BootError> {
     let shown = args.data_dir.display();
     let not_a_member = || {
@@ -187,6 +212,7 @@ pub fn recover(args: &RecoverArgs) -> Result<String, BootError> {
         ))
     })?;
     if args.execution.is_wanted() {
+        require_consent(&report, args)?;
         spares::restore(&mut disk)?;
         let survivor = Survivor {
             address: resolved,
@@ -214,6 +240,15 @@ pub fn recover(args: &RecoverArgs) -> Result<String, BootError> {
     match args.json {
         true => Ok(serde_json::to_string(&report).map_err(BootError::of)? + "\n"),
         false => Ok(describe(&report, args)),
+    }
+}
+
+/// `--execute` accepts that the ends of the logs may be lost, since that is what a recovery means. The loss
+/// of whole partitions needs `--accept-loss` too.
+fn require_consent(report: &Report, args: &RecoverArgs) -> Result<(), BootError> {
+    match report.known_loss() {
+        Some(loss) => args.consent.require(&loss).map_err(BootError::of),
+        None => Ok(()),
     }
 }
 
@@ -293,11 +328,16 @@ fn describe(report: &Report, args: &RecoverArgs) -> String {
     if report.partitions.iter().any(|it| it.tiered) {
         text += "The recovered cluster only reads its bucket until `highwater tier claim`.\n\n";
     }
+    let mut consent = "";
+    if let Some(loss) = report.known_loss() {
+        let _ = writeln!(text, "The recovery {loss}.\n");
+        consent = " --accept-loss";
+    }
     text += &describe_access(report);
     let _ = match report.executed {
         false => writeln!(
             text,
-            "Nothing was changed. Stop all other nodes, then run this again with --execute."
+            "Nothing was changed. Stop all other nodes, then run this again with --execute{consent}."
         ),
         true => writeln!(
             text,

@@ -4,13 +4,13 @@ use clap::Args;
 use highwater_balancer::{NodeState, Report};
 use highwater_client::calls::{ElectUncleanLeaders, Reassignment, Target};
 use highwater_client::driver::on_tokio::Client;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::balancer::{self, required, set_mode};
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, some_of};
-use crate::output::{print_either, warn};
+use crate::output::{counted, print_either, warn};
 use crate::partition::layout::Layout;
 use crate::partition::moving::{Purpose, reassign};
 use crate::progress::Waiting;
@@ -43,6 +43,7 @@ pub(super) async fn run(arguments: ReplaceArguments) -> Result<(), CommandError>
              run `highwater cluster drain {node}`"
         )));
     }
+    let endangered = announce_losses(&layout, node);
     let action = format!(
         "give up the disk of node {node} with its {} replicas",
         layout.places_on(node).len()
@@ -71,9 +72,52 @@ pub(super) async fn run(arguments: ReplaceArguments) -> Result<(), CommandError>
     }
     Ok(print_either(
         arguments.common.json,
-        &json!({ "replaced": node, "executed": executes }),
+        &json!({ "replaced": node, "executed": executes, "may_lose": endangered }),
         &text,
     )?)
+}
+
+/// Names the partitions whose records may be only on the node, and returns them for the JSON. Their number
+/// of records is unknown, because the node is down. The controller decides which of them block.
+fn announce_losses(layout: &Layout, node: i32) -> Vec<Value> {
+    let (mut whole, mut newest, mut rows) = (Vec::new(), Vec::new(), Vec::new());
+    for (topic, partition) in layout.served_by(node) {
+        let is_led = partition.leader.is_some_and(|leader| layout.is_up(leader));
+        let is_led_soon = partition
+            .in_sync
+            .iter()
+            .filter(|it| layout.is_up(**it))
+            .count()
+            * 2
+            > partition.replicas.len();
+        let (names, records) = match partition.replicas.len() {
+            1 => (&mut whole, "all"),
+            _ if is_led || is_led_soon => continue,
+            _ => (&mut newest, "newest"),
+        };
+        names.push(format!("{topic}-{}", partition.index));
+        rows.push(json!({"topic": topic, "partition": partition.index, "records": records}));
+    }
+
+    for (names, loss) in [
+        (
+            whole,
+            "the only replica, and so all records that are not in a bucket,",
+        ),
+        (
+            newest,
+            "a replica without a leader, and so perhaps the only copy of the newest records,",
+        ),
+    ] {
+        if !names.is_empty() {
+            warn(&format!(
+                "Node {node} has {loss} of {}: {}. Giving them up needs --accept-loss.",
+                counted(names.len() as u64, "partition"),
+                some_of(&names)
+            ));
+        }
+    }
+    rows
 }
 
 async fn remove(client: &Client, arguments: &ReplaceArguments) -> Result<(), CommandError> {

@@ -11,7 +11,7 @@ use super::{Listing, OFFSETS_TOPIC};
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::Execution;
-use crate::loss::{Loss, accept};
+use crate::loss::{Loss, accept, announce};
 use crate::output::{Lean, Table, print_either, warn};
 
 #[derive(Debug, Args)]
@@ -55,6 +55,8 @@ async fn show(client: &Client, arguments: &AcceptLossArguments) -> Result<(), Co
         return Err(failure);
     }
     listing.gaps.iter().for_each(|gap| warn(gap));
+    let lost = announce(client, OFFSETS_TOPIC, &arguments.partitions).await?;
+
     let mut table = Table::new(&[
         ("GROUP", Lean::Left),
         ("TOPIC", Lean::Left),
@@ -104,6 +106,7 @@ async fn show(client: &Client, arguments: &AcceptLossArguments) -> Result<(), Co
             table.render()
         ),
     };
-    let document = json!({"executed": false, "is_damaged": !is_whole, "offsets": rows});
+    let document =
+        json!({"executed": false, "is_damaged": !is_whole, "offsets": rows, "lost_records": lost});
     Ok(print_either(arguments.common.json, &document, &text)?)
 }

@@ -4,6 +4,7 @@ mod accept_loss;
 mod describe;
 mod lag;
 mod list;
+mod losses;
 pub(crate) mod offsets_file;
 mod queue;
 mod redrive;
@@ -11,13 +12,14 @@ mod reset;
 mod settings;
 
 use clap::{Args, Subcommand};
-use highwater_client::calls::{DeleteGroup, FetchStanding, OffsetDelete};
-use highwater_client::driver::on_tokio::Client;
+use highwater_client::calls::{DeleteGroup, OffsetDelete};
 use highwater_client::group::TopicPartition;
 use serde_json::json;
 
 pub(crate) use self::lag::Lags;
 pub(crate) use self::list::Summary;
+use self::losses::OffsetLoss;
+pub(crate) use self::losses::furthest_offsets;
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, deleted, some_of};
@@ -75,7 +77,8 @@ clamped to the start or end of the log, each with a warning.")]
   highwater group redrive workers --execute
 
 Every group that reads those topics sees the jobs again. The letters stay in their topic. The
-group GROUP.redrive records how far they were sent, so the next run continues there.")]
+group GROUP.redrive records how far they were sent, so the next run continues there. Its
+offsets do not expire.")]
     Redrive(redrive::RedriveArguments),
     /// After data loss in `__consumer_offsets`, resume groups from their last surviving commits.
     /// Consumers may reread records. A dry run unless --execute is given.
@@ -212,6 +215,9 @@ async fn delete(
     for group in &groups {
         describe::described(&client, group).await?;
     }
+    let loss = OffsetLoss::count(&client, &groups, None).await;
+    loss.announce();
+
     let confirmation = confirmation.implied_in_scripts(names.is_literal());
     let executes = confirmation.allows(&format!("delete {} with all offsets", some_of(&groups)))?;
     let mut text = String::new();
@@ -231,26 +237,10 @@ async fn delete(
     // Also after a refusal: those before it are gone.
     print_either(
         common.json,
-        &json!({"deleted": done, "executed": executes}),
+        &json!({"deleted": done, "executed": executes, "deletes": loss.to_json()}),
         &text,
     )?;
     outcome
-}
-
-/// Deleting an absent offset succeeds, so that a script can be repeated. It may also be the wrong topic.
-async fn warn_if_uncommitted(client: &Client, call: &OffsetDelete) {
-    let group = &call.group;
-    let fetch = FetchStanding {
-        group: group.clone(),
-    };
-    if let Ok(standing) = client.call_coordinator(group, &fetch).await
-        && !standing
-            .partitions
-            .iter()
-            .any(|(at, _)| call.partitions.contains(at))
-    {
-        warn(&format!("group {group} has no offset in these partitions"));
-    }
 }
 
 async fn delete_offsets(
@@ -261,6 +251,13 @@ async fn delete_offsets(
 ) -> Result<(), CommandError> {
     let client = common.connect.connect().await?;
     let partitions = partitions_of(&client, &topics.topics).await?;
+    let loss = OffsetLoss::count(&client, std::slice::from_ref(&group), Some(&partitions)).await;
+    loss.announce();
+    // Deleting an absent offset succeeds, so that a script can be repeated. It may also be the wrong topic.
+    if loss.is_empty() {
+        warn(&format!("group {group} has no offset in these partitions"));
+    }
+
     let count = counted(partitions.len() as u64, "partition");
     let words: Vec<String> = topics.topics.into_iter().map(|part| part.topic).collect();
     let is_literal = Names::parse(&words, Syntax::default())?.is_literal();
@@ -273,12 +270,9 @@ async fn delete_offsets(
     };
     if queue::is_queue(&client, &group).await {
         queue::delete_offsets(&client, &call, executes).await?;
-    } else {
-        warn_if_uncommitted(&client, &call).await;
-        if executes {
-            for (_, result) in client.call_coordinator(&group, &call).await? {
-                result?;
-            }
+    } else if executes {
+        for (_, result) in client.call_coordinator(&group, &call).await? {
+            result?;
         }
     }
     let (mut text, mut rows) = (String::new(), Vec::new());
@@ -289,6 +283,7 @@ async fn delete_offsets(
         ));
         rows.push(json!({"topic": at.topic, "partition": at.partition}));
     }
-    let document = json!({"group": group, "deleted": rows, "executed": executes});
+    let document =
+        json!({"group": group, "deleted": rows, "executed": executes, "deletes": loss.to_json()});
     Ok(print_either(common.json, &document, &text)?)
 }

@@ -19,7 +19,7 @@ use super::{TopicPart, offsets_file, partitions_of, queue, topic_part};
 use crate::arguments::Common;
 use crate::confirmation::Execution;
 use crate::moment::{self, Moment};
-use crate::output::{Lean, Table, print_either, warn};
+use crate::output::{Lean, Table, counted, print_either, warn};
 use crate::{CommandError, text_file};
 
 #[derive(Debug, Args)]
@@ -122,7 +122,13 @@ pub(crate) async fn run(arguments: ResetArguments) -> Result<(), CommandError> {
         Some(listed) => partitions_of(&client, &parts_of(listed)).await?,
         None => partitions_of(&client, &arguments.topics).await?,
     };
-    let wanted = wanted(&client, &arguments.target, &partitions, &before, listed).await?;
+    let (wanted, skipped) =
+        wanted(&client, &arguments.target, &partitions, &before, listed).await?;
+    if skipped > 0 {
+        let records = counted(skipped, "record");
+        warn(&format!("This skips {records} after the group's offsets."));
+    }
+
     if arguments.execution.is_wanted() && is_queue {
         client
             .call_coordinator(
@@ -136,7 +142,7 @@ pub(crate) async fn run(arguments: ResetArguments) -> Result<(), CommandError> {
     } else if arguments.execution.is_wanted() {
         commit(&client, &arguments.group, &wanted).await?;
     }
-    show(&arguments, &before, &wanted)
+    show(&arguments, &before, &wanted, skipped)
 }
 
 /// What is committed for certain: what may be older than that is what a reset is for.
@@ -182,14 +188,14 @@ fn parts_of(offsets: &Offsets) -> Vec<TopicPart> {
     parts.collect()
 }
 
-/// The new offsets, all of them within their logs.
+/// The new offsets, all of them within their logs, and the number of existing records that they skip.
 async fn wanted(
     client: &Client,
     target: &TargetArguments,
     partitions: &[TopicPartition],
     before: &Offsets,
     listed: Option<Offsets>,
-) -> Result<Offsets, CommandError> {
+) -> Result<(Offsets, u64), CommandError> {
     let topics: BTreeSet<String> = partitions.iter().map(|at| at.topic.clone()).collect();
     let starts = ends_of(client, &topics, OffsetSpec::Beginning).await?;
     let ends = ends_of(client, &topics, OffsetSpec::End).await?;
@@ -201,7 +207,7 @@ async fn wanted(
         }
         None => Offsets::new(),
     };
-    let mut wanted = Offsets::new();
+    let (mut wanted, mut skipped) = (Offsets::new(), 0);
     for at in partitions {
         let (Some(start), Some(end)) = (starts.get(at).copied(), ends.get(at).copied()) else {
             return Err(CommandError::Failed(format!(
@@ -235,8 +241,11 @@ async fn wanted(
             ));
         }
         wanted.insert(at.clone(), clamped);
+        if let Some(former) = before.get(at) {
+            skipped += (clamped - start.max(*former)).max(0).unsigned_abs();
+        }
     }
-    Ok(wanted)
+    Ok((wanted, skipped))
 }
 
 pub(super) async fn commit(
@@ -271,6 +280,7 @@ fn show(
     arguments: &ResetArguments,
     before: &Offsets,
     wanted: &Offsets,
+    skipped: u64,
 ) -> Result<(), CommandError> {
     let mut table = Table::new(&[
         ("GROUP", Lean::Left),
@@ -300,6 +310,7 @@ fn show(
         "group": arguments.group,
         "executed": arguments.execution.is_wanted(),
         "partitions": rows,
+        "skipped_records": skipped,
     });
     let note = match arguments.execution.is_wanted() {
         true => "",

@@ -16,6 +16,7 @@ use super::Topics;
 use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::Preview;
+use crate::corruption::Corruption;
 use crate::offsets::{all_offsets, chosen_partitions};
 use crate::output::{age, line, print_either, size};
 use crate::progress::Progress;
@@ -60,12 +61,12 @@ struct Requested {
 }
 
 /// The state of each partition at its leader. Those of brokers that do not respond are left out.
-pub(super) async fn states(client: &Client, topic: &str) -> BTreeMap<i32, CompactionState> {
+pub(crate) async fn states(client: &Client, topic: &str) -> BTreeMap<i32, CompactionState> {
     of_leaders(client, topic, DescribeCompaction).await
 }
 
 /// Asks the leaders of a topic about their partitions.
-pub(super) async fn of_leaders<T, C: highwater_client::calls::Call<Answer = BTreeMap<i32, T>>>(
+pub(crate) async fn of_leaders<T, C: highwater_client::calls::Call<Answer = BTreeMap<i32, T>>>(
     client: &Client,
     topic: &str,
     call_of: fn(DescribeLogDirs) -> C,
@@ -149,8 +150,11 @@ pub(super) async fn run(arguments: &CompactArguments) -> Result<(), CommandError
         return preview(&client, arguments, &topics).await;
     }
     for topic in topics {
+        let partitions = chosen_partitions(&client, &topic, &arguments.partitions).await?;
+        let lost = announce_loss(&client, arguments, &topic, &partitions).await;
+
         let mut passes = BTreeMap::new();
-        for partition in chosen_partitions(&client, &topic, &arguments.partitions).await? {
+        for partition in partitions {
             let upto = request(&client, arguments, &topic, partition).await?;
             passes.insert(
                 partition,
@@ -181,7 +185,7 @@ pub(super) async fn run(arguments: &CompactArguments) -> Result<(), CommandError
         }
         print_either(
             arguments.common.json,
-            &json!({"topic": topic, "partitions": rows, "executed": true}),
+            &json!({"topic": topic, "partitions": rows, "executed": true, "lost_records": lost}),
             &text,
         )?;
     }
@@ -194,6 +198,21 @@ pub(super) async fn run(arguments: &CompactArguments) -> Result<(), CommandError
     }
 }
 
+/// Says how many corrupt records the passes drop, and returns that number if it is known.
+async fn announce_loss(
+    client: &Client,
+    arguments: &CompactArguments,
+    topic: &str,
+    partitions: &[i32],
+) -> Option<u64> {
+    if !arguments.accept_loss {
+        return Some(0);
+    }
+    let corruption = Corruption::count(client, topic, partitions).await;
+    corruption.announce();
+    corruption.records()
+}
+
 /// The dry run: what each pass would find.
 async fn preview(
     client: &Client,
@@ -202,6 +221,7 @@ async fn preview(
 ) -> Result<(), CommandError> {
     for topic in topics {
         let partitions = chosen_partitions(client, topic, &arguments.partitions).await?;
+        let lost = announce_loss(client, arguments, topic, &partitions).await;
         let states = states(client, topic).await;
         let ends = all_offsets(client, topic, &partitions, OffsetSpec::End).await?;
         let (mut text, mut rows) = (String::new(), Vec::new());
@@ -221,7 +241,8 @@ async fn preview(
             let state = document(state);
             rows.push(json!({"partition": partition, "requested_below": end, "compaction": state}));
         }
-        let document = json!({"topic": topic, "partitions": rows, "executed": false});
+        let document =
+            json!({"topic": topic, "partitions": rows, "executed": false, "lost_records": lost});
         print_either(arguments.common.json, &document, &text)?;
     }
     Ok(())

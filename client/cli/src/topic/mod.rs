@@ -1,8 +1,9 @@
 //! `highwater topic`. A command that is given several topics prints a JSON document for each.
 
-mod compaction;
+pub(crate) mod compaction;
 mod deletion;
 mod describe;
+mod erase;
 mod health;
 pub(crate) mod tiers;
 
@@ -17,6 +18,7 @@ use highwater_client::metadata::MetadataAnswer;
 use highwater_health::Verdict;
 use serde_json::json;
 
+pub(crate) use self::compaction::of_leaders;
 pub(crate) use self::health::Health;
 use self::health::HealthFilter;
 use crate::CommandError;
@@ -88,6 +90,9 @@ pub enum TopicCommand {
   highwater topic compact users
   highwater topic compact users --partition 3 --accept-loss    drop what is corrupt on all replicas")]
     Compact(compaction::CompactArguments),
+    /// Erase keys of a compacted topic from every disk and the bucket, and wait until that is done.
+    #[command(after_help = erase::HELP)]
+    Erase(erase::EraseArguments),
 }
 
 /// The topics that a command works on.
@@ -172,6 +177,7 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), CommandError> {
         TopicCommand::Delete(arguments) => deletion::delete(&arguments).await,
         TopicCommand::DeleteRecords(arguments) => deletion::delete_records(&arguments).await,
         TopicCommand::Compact(arguments) => compaction::run(&arguments).await,
+        TopicCommand::Erase(arguments) => erase::run(&arguments).await,
         TopicCommand::Create(arguments) => {
             let client = arguments.common.connect.connect().await?;
             for name in &arguments.names {

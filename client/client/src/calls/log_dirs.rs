@@ -24,6 +24,8 @@ pub struct PartitionOnDisk {
     pub size_bytes: i64,
     /// Number of segment files. Only a Highwater broker sends it, and the fields below.
     pub segments: Option<i32>,
+    /// The offset up to which this replica knows that its records are committed.
+    pub high_watermark: Option<i64>,
     /// Ranges of offsets that are lost or damaged, the second offset not included.
     pub holes: Vec<(i64, i64)>,
     /// Why the partition is not served at all.
@@ -82,6 +84,7 @@ impl Call for DescribeLogDirs {
                     let on_disk = PartitionOnDisk {
                         size_bytes: row.partition_size,
                         segments: (row.segments >= 0).then_some(row.segments),
+                        high_watermark: (row.high_watermark >= 0).then_some(row.high_watermark),
                         holes: holes.collect(),
                         offline: row.offline_reason.map(str::to_owned),
                         unvouched: row.unvouched,

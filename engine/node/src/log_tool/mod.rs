@@ -9,7 +9,9 @@ mod dump;
 mod dump_journal;
 mod dump_segment;
 mod hex;
+mod journal_traces;
 mod line;
+mod moved_copies;
 mod place;
 mod quarantine;
 mod record_fields;
@@ -146,6 +148,12 @@ impl Format {
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 enum LogToolError {
+    #[error(
+        "the files are removed, but the journal still has records of {topics} of these topics, because the \
+         node has crashed or runs an earlier release; restart the node, which overwrites them, and repeat \
+         the command"
+    )]
+    InJournal { topics: usize },
     #[error("{0}")]
     Usage(String),
     #[error("{path}: {error}")]
@@ -189,7 +197,9 @@ fn print(
             output::complain(&error.to_string());
             match error {
                 LogToolError::Usage(_) => ExitCode::from(EXIT_USAGE),
-                LogToolError::Disk { .. } | LogToolError::Output(_) => ExitCode::FAILURE,
+                LogToolError::Disk { .. }
+                | LogToolError::InJournal { .. }
+                | LogToolError::Output(_) => ExitCode::FAILURE,
             }
         }
     }

@@ -20,6 +20,7 @@ use highwater_reactor::{OsBootDisk, lock_data_dir};
 use serde_json::json;
 
 use super::line::Line;
+use super::moved_copies::MovedCopies;
 use super::place::is_data_directory;
 use super::verify::topics_of;
 use super::{Format, LogToolError};
@@ -40,7 +41,7 @@ The node must be stopped. The data goes back to where it was and the next start 
 under its old id, with the partitions and the configuration it had. Of a topic that was not deleted
 (unknown) the number of partitions is not known: it is taken from the directories there are, and
 keys find their partitions only if it is right, so give --partitions where you know better.
-Committed offsets of groups are not part of a topic and do not come back with it.
+The groups of a deleted topic get back the offsets that they had in it.
 Transactions that are open in the topic are aborted, unless their coordinator proves a commit.
 
 Example:
@@ -89,7 +90,8 @@ pub struct PurgeArgs {
     /// The entries, as `list` shows them.
     #[arg(required_unless_present_any = ["deleted", "all"])]
     entries: Vec<String>,
-    /// Everything of topics that were deleted, and truncated bytes.
+    /// Everything of topics that were deleted, truncated bytes, and replicas that have moved to other
+    /// nodes. The replicas of a topic that has had an unclean election stay.
     #[arg(long)]
     deleted: bool,
     /// Everything, data of topics that nobody deleted included.
@@ -299,7 +301,19 @@ fn purge(args: &PurgeArgs, out: &mut dyn Write) -> Result<(), LogToolError> {
     for name in &args.entries {
         gone.push(named(&disk, name)?);
     }
+    let moved = MovedCopies::default();
     for entry in all_entries(&disk)? {
+        if args.deleted
+            && !args.all
+            && !gone.contains(&entry)
+            && let Some(why) = moved.doubt(&disk, entry)
+        {
+            writeln!(
+                out,
+                "kept {entry}: {why}; name the entry or pass --all to remove it"
+            )?;
+            continue;
+        }
         let is_meant = match entry.reason {
             Reason::Deleted | Reason::Moved | Reason::Truncated => args.deleted || args.all,
             Reason::Unknown | Reason::Corrupt => args.all,
@@ -310,16 +324,23 @@ fn purge(args: &PurgeArgs, out: &mut dyn Write) -> Result<(), LogToolError> {
             gone.push(entry);
         }
     }
+
+    // An entry that cannot be counted stops the command before it has removed any.
+    let counted = gone.iter().map(|entry| look_into(&disk, *entry));
+    let counted = counted.collect::<Result<Vec<Held>, _>>()?;
+
     let executes = !args.preview.dry_run;
     let verb = if executes { "removed" } else { "would remove" };
-    for entry in gone {
-        let held = look_into(&disk, entry)?;
+    for (entry, held) in gone.iter().zip(counted) {
         let path = entry.path();
         if executes {
             disk.remove(&path).map_err(at(&path))?;
         }
         let removed = json!(held.topic);
         writeln!(out, "{verb} {entry}: topic {removed}, {} bytes", held.bytes)?;
+    }
+    if executes {
+        super::journal_traces::require_none(&disk, &args.path, &gone)?;
     }
     Ok(())
 }
