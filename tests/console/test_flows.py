@@ -198,7 +198,7 @@ def mirrors(it: Console, cluster: Cluster) -> None:
     account = it.page.get_by_role("row").filter(has_text="fault")
     account.filter(has_text="cannot connect").first.wait_for()
     it.audit("mirror")
-    mirror.run("delete", "--yes")
+    mirror.run("delete", "--yes", "--accept-loss")
     command(cluster, "topic", "delete", "far", "--yes")
 
 
@@ -220,7 +220,8 @@ def transactions(it: Console, cluster: Cluster) -> None:
     marks(it, ["result unknown", "open"])
     it.audit("open")
     stale = {"id": "older", "started_ms": 1}
-    assert it.page.request.delete(f"{it.address}/v1/cluster/transactions", data=stale).status == 409
+    url = f"{it.address}/v1/cluster/transactions"
+    assert it.page.request.delete(url, data=stale, headers=cluster[1].token).status == 409
     producers[0].commit_transaction(30)
     marks(it, ["aborted"])
 
@@ -277,7 +278,7 @@ def nodes(it: Console, cluster: Cluster) -> None:
 
 def test_every_flow_works_while_a_node_fails(args: Namespace, path: Path) -> None:
     with (Cluster(args.binary, path, 2, SETS, racks=("east", "west", "north")) as cluster,
-          browse(cluster[1].operations) as console):
+          browse(cluster[1].console) as console):
         for flow in (topics, records, unusual_records, groups, transactions, queue, mirrors,
                      failure, nodes):
             print(f"    {flow.__name__}", flush=True)

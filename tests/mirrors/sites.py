@@ -32,6 +32,10 @@ def write(node: Any, topic: str, count: int, *words: str, tail: str = "", code: 
                                address=node.address, stdin="".join(rows) + tail))
 
 
+def roll_back(mirror: Mirror, *words: str, code: int = 0) -> Any:
+    return json.JSONDecoder().raw_decode(mirror.run("rollback", "--json", *words, code=code))[0]
+
+
 def bounds(node: Any, topic: str) -> list[int]:
     with node.connect() as link:
         return [kafka.list_offset(link, topic, 0, it) for it in (kafka.EARLIEST, kafka.LATEST)]

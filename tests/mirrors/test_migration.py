@@ -201,7 +201,7 @@ def test_applications_move_from_a_secure_kafka_2_and_return(args, directory):
                       ("promote", "--dry-run", *access)):
             done = commands.run(args.binary, "mirror", *words, "blind", *new.words)
         assert done.returncode == 1 and "groups that the mirror's user cannot see" in done.stdout
-        new.run("mirror", "delete", "blind", "--yes")
+        new.run("mirror", "delete", "blind", "--yes", "--accept-loss")
         for side in (old, new):
             side.run("topic", "delete", "trial", "--yes")
 

@@ -11,13 +11,9 @@ from kit.procedures import command
 from kit.records import now_ms, record_batch
 from kit.transactions import Producer
 from kit.waiting import until
-from mirrors.sites import COMPACTED, PROMOTE, bounds, commit, committed, sites, write
+from mirrors.sites import COMPACTED, PROMOTE, bounds, commit, committed, roll_back, sites, write
 
 pytestmark = pytest.mark.middle
-
-
-def roll_back(mirror, *words, code=0):
-    return json.JSONDecoder().raw_decode(mirror.run("rollback", "--json", *words, code=code))[0]
 
 
 def contents(mirror, node, topic):

@@ -348,11 +348,11 @@ def test_a_copy_keeps_its_own_retention_until_it_is_told(args: Namespace, path: 
 
         # A floor holds the deletion back, but not the copy.
         command(west, "config", "set", TOPIC, f"retention.floor.ms={2 * YEAR_MS}")
-        mirror.create("--replace", "--follow-source", "--yes")
+        mirror.create("--replace", "--follow-source", "--yes", "--accept-loss")
         until(lambda: "111111" not in settings(west), "all settings follow")
         write(east, "new")
         mirror.catch_up(TOPIC)
         mirror.run("describe")
         assert read(west) == [*HISTORY, "new"]
-        command(west, "config", "set", TOPIC, "retention.floor.ms=0", "--yes")
+        command(west, "config", "set", TOPIC, "retention.floor.ms=0", "--accept-loss")
         until(lambda: start(west) == 150, "the log start follows", 60)

@@ -2,12 +2,14 @@
 //! CreateTopics and between nodes, so their names are part of both protocols.
 
 pub mod account;
+pub mod ledger;
 pub mod returns;
 pub mod settings;
 
 use serde::{Deserialize, Serialize};
 
 use self::account::{History, Report};
+use self::ledger::{Book, Fingerprint, TopicOrigin};
 use self::returns::Mark;
 
 pub const MIRRORS_MAX: usize = 16;
@@ -259,6 +261,12 @@ pub enum Step {
     Marks(Vec<Key>),
     /// Replaces the previous version of a mark.
     Mark(Key, Mark),
+    /// Lists a book of the ledger, from the fingerprints with this first byte on.
+    Ledger(Book, u8),
+    /// Sets at most [`PAGE_MAX`] entries of a book, and removes those without a value.
+    Amend(Book, Vec<(Fingerprint, Option<String>)>),
+    /// Asks for the origins of at most [`PAGE_MAX`] topics, by their ids.
+    Origins(Vec<[u8; 16]>),
 }
 
 impl Step {
@@ -274,6 +282,9 @@ impl Step {
                 | Step::Account(_)
                 | Step::Marks(_)
                 | Step::Mark(..)
+                | Step::Ledger(..)
+                | Step::Amend(..)
+                | Step::Origins(_)
         )
     }
 }
@@ -298,6 +309,12 @@ pub struct Description {
     /// The result of [`Step::Marks`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marks: Vec<(Key, Mark)>,
+    /// The result of [`Step::Ledger`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ledger: Vec<(Fingerprint, String)>,
+    /// The result of [`Step::Origins`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub origins: Vec<TopicOrigin>,
     /// Where the next page begins.
     pub next: Option<(String, i32)>,
 }

@@ -159,7 +159,8 @@ async fn follow_groups<H: Host>(
     is_full: bool,
 ) -> Result<(), MirrorError> {
     let is_here = |coordinator| session.host.is_here(coordinator);
-    let mut survey = sites.survey_groups(&ends(session), is_here, false).await?;
+    let ends = ends(session);
+    let mut survey = sites.survey_groups(&ends, is_here, false).await?;
     drop_recreated(session, sites, &mut survey).await?;
 
     // A group gets its settings together with its first offsets.
@@ -174,6 +175,11 @@ async fn follow_groups<H: Host>(
 
     let failures = sites.copy_offsets(&survey.pairs).await;
     survey.entries.extend(failures);
+    if is_full || is_new {
+        let topics = session.topics();
+        let removals = sites.follow_group_removals(&survey, (&topics, &ends), is_here);
+        session.note(Duty::GroupRemovals, removals.await);
+    }
     session.note(Duty::Groups, Ok(survey.entries));
     Ok(())
 }

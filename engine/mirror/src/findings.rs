@@ -16,6 +16,7 @@ pub(crate) enum Duty {
     Visibility,
     Groups,
     GroupSettings,
+    GroupRemovals,
 }
 
 impl Duty {
@@ -25,7 +26,7 @@ impl Duty {
             Duty::Topics | Duty::Visibility => Subject::Topics,
             Duty::Settings | Duty::GroupSettings => Subject::Settings,
             Duty::Security => Subject::Rights,
-            Duty::Groups => Subject::Groups,
+            Duty::Groups | Duty::GroupRemovals => Subject::Groups,
         }
     }
 }

@@ -3,10 +3,12 @@
 //! | the group's offset in this cluster | the mirror |
 //! |---|---|
 //! | is missing, or was copied | replaces it with the source's, at most the end of the copy |
+//! | was copied, and the source has deleted it | deletes it |
 //! | was committed here | leaves it, and names the group in the account |
 //!
-//! The coordinator applies that rule itself, so a commit that races with the copy stays too.
+//! The coordinator applies the last rule itself, so a commit that races with the copy stays too.
 
+mod removals;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};

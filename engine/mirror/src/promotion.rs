@@ -140,10 +140,15 @@ impl<R: Runtime> Sites<R> {
                 .await,
         );
         entries.extend(self.copy_offsets(&before.groups.pairs).await);
-        match self.follow_security(Actor::User).await {
-            Ok(notes) => entries.extend(notes),
-            Err(error) => entries.push(error.entry(Subject::Rights)),
-        }
+        let removals =
+            self.follow_group_removals(&before.groups, (&before.topics, &before.ends), |_| true);
+        entries.extend(
+            removals
+                .await
+                .unwrap_or_else(|error| vec![error.entry(Subject::Groups)]),
+        );
+        let rights = self.follow_security(Actor::User).await;
+        entries.extend(rights.unwrap_or_else(|error| vec![error.entry(Subject::Rights)]));
 
         // Neither the source nor a late copier may have changed anything meanwhile.
         let all = describe(&self.local, &self.mirror.name).await?;

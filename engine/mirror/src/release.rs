@@ -20,6 +20,7 @@ use crate::bulk::partitions::{Bound, bounds};
 use crate::bulk::take;
 use crate::description::{chosen, describe};
 use crate::sites::{change, change_in_pages};
+use crate::status::rows;
 use crate::survey::places;
 
 /// Where a copy ends.
@@ -246,6 +247,40 @@ fn failover_account(all: &Description, mirror: &str, names: &[String], now_ms: i
     let unasked = Entry::new(Subject::Records, Weight::Note, text).unknown();
     let reported = Account::reported(all, mirror, now_ms);
     Account::from_iter(reported.entries().iter().cloned().chain([unasked])).about(names)
+}
+
+/// What some copies lack, as far as the nodes have seen the source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Shortfall {
+    pub offsets: u64,
+    /// A partition is not measured, has stopped or fails, so it may lack more.
+    pub is_partial: bool,
+}
+
+impl Shortfall {
+    /// Counts for these topics of the mirror that `all` describes.
+    pub async fn of<R: Runtime>(
+        local: &Client<R>,
+        (mirror, all): (&str, &Description),
+        mut topics: Vec<MirroredTopic>,
+    ) -> Shortfall {
+        let mut shortfall = Shortfall {
+            offsets: 0,
+            is_partial: !read_ends(local, &mut topics).await.is_empty(),
+        };
+        let chosen = Description {
+            mirrors: all.mirrors.clone(),
+            topics,
+            ..Description::default()
+        };
+        for row in rows(&chosen, mirror, local.now().wall_ms) {
+            shortfall.offsets = shortfall
+                .offsets
+                .saturating_add(row.lag_records.unwrap_or(0) as u64);
+            shortfall.is_partial |= row.lag_records.is_none() || row.problem.is_some();
+        }
+        shortfall
+    }
 }
 
 /// Makes these topics or all writable, without asking the source.

@@ -3,8 +3,13 @@
 //!
 //! The source assigns its own offsets, so the records are appended as any producer's, and the offsets of
 //! the groups are translated. The metadata of this cluster has a mark of what each partition has copied.
+//!
+//! The command first counts what it can no longer copy. Unless the operator has accepted those losses, it
+//! goes on as a dry run.
 
+mod choice;
 mod groups;
+mod losses;
 mod marks;
 mod offsets;
 mod records;
@@ -17,21 +22,25 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use highwater_client::ClientError;
-use highwater_client::calls::{InitProducerId, Target};
+use highwater_client::calls::{InitProducerId, ProducerIdentity, Target};
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
 use highwater_client::group::TopicPartition;
 use highwater_meta::mirror::account::{Entry, Subject, Weight};
 
 pub use self::groups::CarriedOffset;
+use self::losses::Count;
+pub use self::losses::{Amount, Loss};
 use self::offsets::Translation;
 use self::records::Log;
-use self::topics::Topic;
+use self::topics::{Plan, Topic};
 use crate::MirrorError;
 use crate::account::Account;
+use crate::bulk::groups::{Group, Offsets};
 use crate::bulk::partitions::{Bound, bounds};
 use crate::bulk::{Results, take};
 use crate::sites::{Action, Sites};
+use crate::topics::Selection;
 
 /// Each holds a fetch and a batch.
 const PARTITIONS_AT_ONCE: usize = 8;
@@ -53,9 +62,24 @@ pub struct Returned {
     pub first_difference: Option<(i64, i64)>,
 }
 
+/// What an operator has asked for.
+#[derive(Clone, Debug, Default)]
+pub struct Request {
+    /// None stands for all that belong to the migration.
+    pub topics: Vec<String>,
+    pub accepts_loss: bool,
+    pub is_dry_run: bool,
+}
+
 /// The result of a rollback, or of its dry run.
 #[derive(Clone, Debug, Default)]
 pub struct Rollback {
+    /// False if nothing was changed, because of a dry run, or because of a loss that is not accepted or
+    /// could not be counted.
+    pub is_executed: bool,
+    pub losses: Vec<Loss>,
+    /// Some of the losses are not accepted.
+    pub needs_acceptance: bool,
     pub partitions: Vec<Returned>,
     pub groups: Vec<CarriedOffset>,
     pub account: Account,
@@ -149,37 +173,23 @@ impl<R: Runtime> Sites<R> {
         logs.iter().filter_map(entry_of).collect()
     }
 
-    /// Rolls these topics back, or all that were released or created since.
-    pub async fn roll_back(
+    /// Appends the records, and moves the groups. Without a `producer` it is a dry run.
+    async fn copy_back(
         &self,
-        names: &[String],
-        is_dry_run: bool,
+        (logs, count): (&[Log<'_>], &Count),
+        (groups, copies): (&[(Group, Offsets)], &BTreeSet<String>),
+        producer: Option<ProducerIdentity>,
         progress: Progress<'_>,
-    ) -> Result<Rollback, MirrorError> {
-        let action = if is_dry_run {
-            Action::Look
-        } else {
-            Action::Apply
-        };
-        let (mut topics, copies, mut entries) = self.plan_topics(names).await?;
-        // The groups are read before the logs, so that none is beyond the records that are copied.
-        let wanted = BTreeSet::from_iter(topics.iter().map(|it| it.name.clone()));
-        let groups = self.moved_groups(&wanted, &copies, &mut entries).await?;
-
-        let mut producer = None;
-        if action == Action::Apply {
-            let identity = self.source.call(Target::Any, &InitProducerId).await;
-            producer = Some(identity.map_err(MirrorError::Source)?);
-            entries.extend(self.prepare_topics(&mut topics).await);
-        }
-
-        let logs = self.logs(&topics, &mut entries).await;
-        let results = stream::iter(&logs).map(async |log| {
+        entries: &mut Vec<Entry>,
+    ) -> (Vec<Returned>, Vec<CarriedOffset>) {
+        let results = stream::iter(logs).map(async |log| {
             let committed = groups
                 .iter()
                 .filter_map(|(_, offsets)| offsets.get(&log.at));
             let translation = Translation::new(log.offsets.start, committed.map(|it| it.offset));
-            self.return_log(log, translation, producer, progress).await
+            let counted_start = count.starts.get(&log.at).copied().unwrap_or(0);
+            self.return_log(log, counted_start, translation, producer, progress)
+                .await
         });
         let results = results
             .buffered(PARTITIONS_AT_ONCE)
@@ -198,10 +208,77 @@ impl<R: Runtime> Sites<R> {
             }
         }
 
+        let action = if producer.is_some() {
+            Action::Apply
+        } else {
+            Action::Look
+        };
         let (carried, found) = self
-            .carry_groups(&groups, (&translations, &copies), action)
+            .carry_groups(groups, (&translations, copies), action)
             .await;
-        entries.extend(found.into_iter().chain(self.activity(&logs).await));
+        entries.extend(found.into_iter().chain(self.activity(logs).await));
+        (partitions, carried)
+    }
+
+    async fn count(&self, topics: &[Topic]) -> Count {
+        let mut unmeasured = Vec::new();
+        let logs = self.logs(topics, &mut unmeasured).await;
+        let mut count = self.count_losses(&logs).await;
+        count.failures.append(&mut unmeasured);
+        count
+    }
+
+    /// Rolls back what the request names. It changes nothing if that would lose more than the request or
+    /// the mirror accepts.
+    pub async fn roll_back(
+        &self,
+        request: &Request,
+        progress: Progress<'_>,
+    ) -> Result<Rollback, MirrorError> {
+        let Plan {
+            mut topics,
+            copies,
+            mut entries,
+            mut losses,
+        } = self.plan_topics(&request.topics).await?;
+        // The groups are read before the logs, so that none is beyond the records that are copied.
+        let wanted = BTreeSet::from_iter(topics.iter().map(|it| it.name.clone()));
+        let groups = self.moved_groups(&wanted, &copies, &mut entries).await?;
+
+        let selection = Selection::of(&self.mirror)?;
+        let is_accepted = |loss: &Loss| request.accepts_loss || selection.accepts_loss(&loss.topic);
+        let mut count = self.count(&topics).await;
+        losses.append(&mut count.losses);
+        let is_clear =
+            losses.iter().all(is_accepted) && (count.failures.is_empty() || request.accepts_loss);
+        let is_executed = is_clear && !request.is_dry_run;
+        entries.append(&mut count.failures);
+
+        let mut producer = None;
+        if is_executed {
+            let identity = self.source.call(Target::Any, &InitProducerId).await;
+            producer = Some(identity.map_err(MirrorError::Source)?);
+            entries.extend(self.prepare_topics(&mut topics).await);
+        }
+        let logs = self.logs(&topics, &mut entries).await;
+        let (partitions, carried) = self
+            .copy_back(
+                (&logs, &count),
+                (&groups, &copies),
+                producer,
+                progress,
+                &mut entries,
+            )
+            .await;
+
+        // A pass of compaction may have purged a tombstone between the count and the copy.
+        if is_executed && self.passes(&logs).await != count.passes {
+            self.load_marks(&mut topics).await?;
+            let mut again = self.count(&topics).await;
+            again.replace_keys_in(&mut losses);
+            entries.append(&mut again.failures);
+        }
+
         let later = self.moved_groups(&wanted, &copies, &mut entries).await?;
         if later
             .iter()
@@ -212,7 +289,11 @@ impl<R: Runtime> Sites<R> {
             entries.push(Entry::new(Subject::Groups, Weight::Pending, text));
         }
 
+        entries.extend(losses.iter().map(|loss| loss.entry(is_accepted(loss))));
         Ok(Rollback {
+            is_executed,
+            needs_acceptance: !losses.iter().all(is_accepted),
+            losses,
             partitions,
             groups: carried,
             account: entries.into_iter().collect(),

@@ -1,27 +1,44 @@
-//! Copies ACLs, roles and quotas, if the mirror asks for them. It removes none, because some belong to this
-//! cluster alone.
+//! Copies ACLs, roles and quotas if the mirror asks for them, and follows their removal at the source.
+//!
+//! A round lists both clusters, and fails if a listing does, so an unknown right is never taken for a
+//! revoked one. It orders its changes so that an interruption leaves no more open than the round would:
+//!
+//! 1. It removes permissions, whatever may fail later.
+//! 2. It adds denials, and removes members from roles.
+//! 3. It adds members, and then permissions.
+//! 4. It removes denials.
 
+mod origins;
+mod overlap;
+mod quotas;
+mod revocation;
 mod scope;
 mod survey;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_client::calls::{
-    AlterQuotas, AlterRoles, Call, CreateAcls, DescribeAcls, ListQuotas, ListRoles, ListUsers,
-    Target,
+    AlterRoles, Call, DescribeAcls, FetchMetadata, ListQuotas, ListRoles, Target,
 };
 use highwater_client::driver::Runtime;
-use highwater_meta::mirror::PAGE_MAX;
 use highwater_meta::mirror::account::{Entry, Subject, Weight};
+use highwater_meta::mirror::ledger::Book;
+use highwater_meta::mirror::{PAGE_MAX, State};
 use highwater_security::acl::{Acl, AclFilter, Permission};
 use highwater_security::groups::Membership;
 
+pub use self::origins::keep_rights;
+use self::origins::{Origins, Right};
+use self::overlap::Rules;
+use self::revocation::Switched;
 pub(crate) use self::scope::Names;
 use self::scope::{Scope, SharedPermissions};
 pub(crate) use self::survey::Actor;
 use crate::MirrorError;
+use crate::description::describe;
 use crate::error::is_denial;
 use crate::sites::Sites;
 
@@ -40,6 +57,59 @@ fn add_wanted(
         "the mirrored topics and groups need more than {ACLS_MAX} ACLs; create the source's wildcard and \
          prefixed ACLs here yourself"
     )))
+}
+
+fn note(text: String) -> Entry {
+    Entry::new(Subject::Rights, Weight::Note, text)
+}
+
+/// One comparison of the ACLs and roles of both clusters.
+struct Round {
+    theirs: Rules,
+    /// It follows the changes that the round makes.
+    ours: Rules,
+    origins: Origins,
+    switched: Switched,
+    entries: Vec<Entry>,
+}
+
+impl Round {
+    /// The ACLs that the mirror copies.
+    fn wanted(&mut self, scope: &Scope) -> Result<BTreeSet<Acl>, MirrorError> {
+        let (theirs, ours) = (&self.theirs.acls, &self.ours.acls);
+        let shared = SharedPermissions::of(theirs.intersection(ours));
+
+        let (mut wanted, mut left_out) = (BTreeSet::new(), 0);
+        for acl in theirs {
+            let mut copies = scope.restrict(acl);
+            if acl.permission == Permission::Deny && !scope.contains(acl) {
+                copies.extend(shared.restrict(acl));
+            }
+            if !ours.contains(acl) {
+                left_out += usize::from(!scope.contains(acl));
+            } else if !copies.is_empty() {
+                // This cluster has the whole ACL already, so it needs none of its parts.
+                copies = vec![acl.clone()];
+            }
+            add_wanted(&mut wanted, copies)?;
+        }
+
+        if left_out > 0 {
+            self.entries.push(note(format!(
+                "{left_out} ACLs of the source reach beyond the mirror, and are copied in part or not at \
+                 all; create those that you need here"
+            )));
+        }
+        Ok(wanted)
+    }
+
+    fn missing(&self, wanted: &BTreeSet<Acl>, permission: Permission) -> Vec<Acl> {
+        let missing = wanted.difference(&self.ours.acls);
+        missing
+            .filter(|acl| acl.permission == permission)
+            .cloned()
+            .collect()
+    }
 }
 
 impl<R: Runtime> Sites<R> {
@@ -78,139 +148,146 @@ impl<R: Runtime> Sites<R> {
 
     /// Returns what is left to the operator.
     pub(crate) async fn follow_security(&self, actor: Actor) -> Result<Vec<Entry>, MirrorError> {
-        let mut notes = Vec::new();
+        let mut entries = Vec::new();
         if self.mirror.quotas {
-            self.follow_quotas(&mut notes).await?;
+            // A failure about quotas must not keep a revoked ACL alive.
+            let found = self.follow_quotas().await;
+            entries = found.unwrap_or_else(|error| vec![error.entry(Subject::Rights)]);
         }
         if self.mirror.acls {
-            self.follow_acls(actor, &mut notes).await?;
-            notes.extend(self.missing_users().await);
+            entries.extend(self.follow_acls(actor).await?);
         } else if let Ok(acls @ [_, ..]) = self
             .source
             .call(Target::Any, &DescribeAcls(AclFilter::ALL))
             .await
             .as_deref()
         {
-            notes.push(format!(
+            entries.push(note(format!(
                 "the {} ACLs of the source are not copied; --acls copies those of the mirror",
                 acls.len()
-            ));
+            )));
         }
-        Ok(notes
-            .into_iter()
-            .map(|text| Entry::new(Subject::Rights, Weight::Note, text))
-            .collect())
+        Ok(entries)
     }
 
-    async fn follow_quotas(&self, notes: &mut Vec<String>) -> Result<(), MirrorError> {
-        let [theirs, ours] = self.on_both(&ListQuotas).await?;
-        for (entity, mut values) in theirs {
-            values.retain(|key, value| ours.get(&entity).and_then(|it| it.get(key)) != Some(value));
-            for (key, value) in values {
-                let call = AlterQuotas {
-                    entity: entity.clone(),
-                    values: vec![(key, Some(value))],
-                };
-                if let Err(error) = self.local.call(Target::Any, &call).await {
-                    let why = MirrorError::Local(error).for_copier();
-                    notes.push(format!("a quota of {entity:?} is not copied: {why}"));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    async fn follow_acls(&self, actor: Actor, notes: &mut Vec<String>) -> Result<(), MirrorError> {
-        let Some([theirs, ours]) = self.acls().await? else {
-            notes.push("the source has authorization off, so it has no ACLs to copy".into());
-            return Ok(());
+    /// It has to follow the listings, so that it notices if another cluster has answered them.
+    async fn origins(&self, book: Book) -> Result<Origins, MirrorError> {
+        let call = FetchMetadata {
+            topics: Some(Vec::new()),
         };
-        let scope = self.scope(actor, [&theirs, &ours], notes).await?;
-        let shared = SharedPermissions::of(theirs.intersection(&ours));
+        let source = self
+            .source
+            .call(Target::Any, &call)
+            .await
+            .map_err(MirrorError::Source)?;
+        let source = source.cluster_id.as_deref().unwrap_or_default();
+        Ok(Origins::load(&self.local, &self.mirror.name, book, source).await?)
+    }
 
-        let (mut wanted, mut left_out) = (BTreeSet::new(), 0);
-        for acl in &theirs {
-            let mut copies = scope.restrict(acl);
-            if acl.permission == Permission::Deny && !scope.contains(acl) {
-                copies.extend(shared.restrict(acl));
-            }
-            if !ours.contains(acl) {
-                left_out += usize::from(!scope.contains(acl));
-            } else if !copies.is_empty() {
-                // This cluster has the whole ACL already, so it needs none of its parts.
-                copies = vec![acl.clone()];
-            }
-            add_wanted(&mut wanted, copies)?;
+    async fn follow_acls(&self, actor: Actor) -> Result<Vec<Entry>, MirrorError> {
+        let Some([their_acls, our_acls]) = self.acls().await? else {
+            let text =
+                "the source has authorization off, so it has no ACLs to copy, and those here stay";
+            return Ok(vec![note(text.into())]);
+        };
+        let [their_members, our_members] = self.on_both(&ListRoles).await?.map(BTreeSet::from_iter);
+        let ours = Rules {
+            acls: our_acls,
+            members: our_members,
+        };
+        let origins = self.origins(Book::Acls).await?;
+
+        // An operator revokes rights at the source after a switch. The mirror is read after the ACLs, so a
+        // round that sees such a revocation sees the switch too.
+        let all = describe(&self.local, &self.mirror.name).await?;
+        let is_running = all
+            .mirrors
+            .iter()
+            .any(|it| it.name == self.mirror.name && it.state == State::Running);
+        if actor == Actor::Copier && !is_running {
+            return Ok(Vec::new());
+        }
+        let mut round = Round {
+            switched: Switched::of(&all, &ours),
+            theirs: Rules {
+                acls: their_acls,
+                members: their_members,
+            },
+            ours,
+            origins,
+            entries: Vec::new(),
+        };
+        if !round.origins.is_kept() {
+            let text =
+                "the controller has release 0.4.0, so rights that the source has revoked stay here";
+            round.entries.push(note(text.into()).unknown());
         }
 
-        // Roles and denials come first, so that no permission applies without them.
-        self.follow_roles(&scope, &ours, &mut wanted, notes).await?;
+        let users = self.compare_users(&mut round).await;
+        self.revoke_permissions(&mut round).await?;
+        users?;
+
+        let acls = [&round.theirs.acls, &round.ours.acls];
+        let scope = self
+            .scope(actor, all.topics, acls, &mut round.entries)
+            .await?;
+        let mut wanted = round.wanted(&scope)?;
+        let denials = round.missing(&wanted, Permission::Deny);
+        self.create_acls(&mut round, &denials).await?;
+        self.revoke_members(&mut round).await?;
+
+        self.copy_members(&mut round, &scope, &mut wanted).await?;
         for permission in [Permission::Deny, Permission::Allow] {
-            let missing = wanted
-                .difference(&ours)
-                .filter(|acl| acl.permission == permission);
-            for page in Vec::from_iter(missing.cloned()).chunks(PAGE_MAX) {
-                self.local
-                    .call(Target::Any, &CreateAcls(page.to_vec()))
-                    .await?;
-            }
+            let missing = round.missing(&wanted, permission);
+            self.create_acls(&mut round, &missing).await?;
         }
+        self.lift_denials(&mut round).await?;
 
-        if left_out > 0 {
-            notes.push(format!(
-                "{left_out} ACLs of the source reach beyond the mirror, and are copied in part or not at \
-                 all; create those that you need here"
-            ));
-        }
-        if let extra @ 1.. = ours
-            .difference(&theirs)
-            .filter(|acl| !wanted.contains(acl))
-            .count()
-        {
-            notes.push(format!(
-                "{extra} ACLs exist only here; delete those that the source has revoked"
-            ));
-        }
-        Ok(())
+        round.observe(&scope, &wanted);
+        round.origins.finish(&self.local).await?;
+        Ok(round.entries)
     }
 
     /// Copies the members of the roles in `wanted`. For a member that is left out, it adds the role's
     /// denials to `wanted`.
-    async fn follow_roles(
+    async fn copy_members(
         &self,
+        round: &mut Round,
         scope: &Scope,
-        local_acls: &BTreeSet<Acl>,
         wanted: &mut BTreeSet<Acl>,
-        notes: &mut Vec<String>,
     ) -> Result<(), MirrorError> {
-        let [theirs, ours] = self.on_both(&ListRoles).await?.map(BTreeSet::from_iter);
-        let named = BTreeSet::from_iter(wanted.iter().map(|acl| &acl.principal));
+        let named: BTreeSet<_> = wanted.iter().map(|acl| &acl.principal).collect();
         let mut missing = BTreeMap::<_, Vec<_>>::new();
-        for membership in theirs
-            .difference(&ours)
-            .filter(|it| named.contains(&it.role))
-        {
-            missing
-                .entry(&membership.role)
-                .or_default()
-                .push(membership.clone());
+        for membership in round.theirs.members.difference(&round.ours.members) {
+            if named.contains(&membership.role) {
+                missing
+                    .entry(&membership.role)
+                    .or_default()
+                    .push(membership.clone());
+            }
         }
 
-        let outside = local_acls
+        let outside = round
+            .ours
+            .acls
             .iter()
             .filter(|acl| acl.permission == Permission::Allow && !scope.contains(acl));
-        let with_other_rights = BTreeSet::from_iter(outside.map(|acl| &acl.principal));
+        let with_other_rights: BTreeSet<_> = outside.map(|acl| &acl.principal).collect();
         for (role, memberships) in missing {
             let obstacle = if with_other_rights.contains(role) && !mutant("D13") {
                 Some("it has rights here beyond the mirror".to_owned())
             } else {
+                round
+                    .origins
+                    .claim(&self.local, memberships.iter().map(Right::Member))
+                    .await?;
                 self.add_members(&memberships).await?
             };
             let Some(why) = obstacle else { continue };
-            notes.push(format!(
+            round.entries.push(note(format!(
                 "{} members of {role} are not copied: {why}; `highwater role add` adds them",
                 memberships.len()
-            ));
+            )));
 
             let denials = wanted
                 .iter()
@@ -222,12 +299,6 @@ impl<R: Runtime> Sites<R> {
                 };
                 add_wanted(wanted, memberships.iter().map(of_member))?;
             }
-        }
-
-        if let extra @ 1.. = ours.difference(&theirs).count() {
-            notes.push(format!(
-                "{extra} members of roles exist only here; remove those that the source has removed"
-            ));
         }
         Ok(())
     }
@@ -247,17 +318,5 @@ impl<R: Runtime> Sites<R> {
             }
         }
         Ok(None)
-    }
-
-    async fn missing_users(&self) -> Option<String> {
-        // Not every source has SCRAM users.
-        let [theirs, ours] = self.on_both(&ListUsers).await.ok()?;
-        let missing = Vec::from_iter(theirs.into_keys().filter(|it| !ours.contains_key(it)));
-        (!missing.is_empty()).then(|| {
-            format!(
-                "passwords cannot be copied; `highwater user create` is needed for these users: {}",
-                missing.join(", ")
-            )
-        })
     }
 }

@@ -4,6 +4,7 @@ mod create;
 mod deletions;
 mod plan;
 mod release;
+mod resume;
 mod rollback;
 mod show;
 mod verify;
@@ -20,8 +21,10 @@ use highwater_cli_base::watch::Watched;
 use highwater_client::config::{Role, Source};
 use highwater_client::driver::on_tokio::{Client, Tokio, block_on};
 use highwater_meta::mirror::{Definition, Description, State, Step};
-use highwater_mirror::{MirrorError, Sites, change, chosen, describe, promotion, status};
+use highwater_mirror::{MirrorError, Sites, change, describe, status};
 use serde_json::json;
+
+use self::release::Release;
 
 pub const HELP: &str = "Examples:
   highwater mirror create old --source kafka-1:9092
@@ -53,17 +56,7 @@ pub enum MirrorCommand {
     Pause(Named),
     /// Go on copying after a pause, a loss or an interrupted promotion.
     #[command(after_help = "Examples:\n  highwater mirror resume old")]
-    Resume {
-        #[command(flatten)]
-        named: Named,
-        /// Go on without the records or tombstones that the source has deleted, until the copy has caught
-        /// up.
-        #[arg(long)]
-        accept_loss: bool,
-        /// Accept only the loss in this topic. May be repeated.
-        #[arg(long = "topic", value_name = "TOPIC", requires = "accept_loss")]
-        topics: Vec<String>,
-    },
+    Resume(resume::Arguments),
     /// Read both clusters, and compare every committed record and its offset.
     #[command(after_help = "Examples:\n  highwater mirror verify old --topic orders")]
     Verify(verify::Arguments),
@@ -81,6 +74,9 @@ pub enum MirrorCommand {
     Delete {
         #[command(flatten)]
         named: Named,
+        /// Delete it although its topics lack records of the source, or may lack some.
+        #[arg(long)]
+        accept_loss: bool,
         #[command(flatten)]
         confirmation: Confirmation,
     },
@@ -154,26 +150,21 @@ async fn find(client: &Client, name: &str) -> Result<(Definition, Description), 
     ))
 }
 
-async fn set_state(
-    Named { name, common }: Named,
-    state: State,
-    resumed: Option<(Vec<String>, bool)>,
-) -> Result<(), CommandError> {
-    let client = common.connect.connect().await?;
-    let (mirror, all) = find(&client, &name).await?;
+async fn find_unfinished(client: &Client, name: &str) -> Result<Description, CommandError> {
+    let (mirror, all) = find(client, name).await?;
     if mirror.state == State::Finished {
         return Err(CommandError::Failed(format!(
             "the mirror {name} has finished; if it still has topics, repeat the promotion or failover"
         )));
     }
-    if let Some((topics, accepts_loss)) = resumed {
-        promotion::resume_held(&client, chosen(&all, &topics).map_err(failed)?).await?;
-        if accepts_loss {
-            change(&client, &name, Step::AcceptLoss(topics)).await?;
-        }
-    }
-    change(&client, &name, Step::SetState(state)).await?;
-    let state = status::state_name(state);
+    Ok(all)
+}
+
+async fn pause(Named { name, common }: &Named) -> Result<(), CommandError> {
+    let client = common.connect.connect().await?;
+    find_unfinished(&client, name).await?;
+    change(&client, name, Step::SetState(State::Paused)).await?;
+    let state = status::state_name(State::Paused);
     Ok(print_either(
         common.json,
         &json!({"name": name, "state": state}),
@@ -191,18 +182,15 @@ pub fn run(command: MirrorCommand) -> ExitCode {
                     .show(async |client| show::one(client, &name).await)
                     .await
             }
-            MirrorCommand::Pause(named) => set_state(named, State::Paused, None).await,
-            MirrorCommand::Resume {
-                named,
-                accept_loss,
-                topics,
-            } => set_state(named, State::Running, Some((topics, accept_loss))).await,
+            MirrorCommand::Pause(named) => pause(&named).await,
+            MirrorCommand::Resume(it) => resume::run(&it).await,
             MirrorCommand::Verify(it) => verify::run(&it).await,
             MirrorCommand::Promote(it) => release::promote(&it).await,
-            MirrorCommand::Failover(it) => release::fail_over(&it, false).await,
+            MirrorCommand::Failover(it) => release::fail_over(&it, Release::Failover).await,
             MirrorCommand::Rollback(it) => rollback::run(&it).await,
             MirrorCommand::Delete {
                 named,
+                accept_loss,
                 confirmation,
             } => {
                 release::fail_over(
@@ -211,7 +199,9 @@ pub fn run(command: MirrorCommand) -> ExitCode {
                         topics: Vec::new(),
                         confirmation,
                     },
-                    true,
+                    Release::Deletion {
+                        accepts_loss: accept_loss,
+                    },
                 )
                 .await
             }

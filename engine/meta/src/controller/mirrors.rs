@@ -1,5 +1,7 @@
 //! Decides on the requests about mirrors.
 
+mod ledger;
+
 use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::answer_text::shortened;
 
@@ -32,31 +34,30 @@ impl Controller {
                 .filter(|it| (*partition as u32) < it.partitions)
                 .and_then(|it| active(name, &it.name, image))
         };
-        let mut log = |record: MirrorRecord| records.push(record.into());
+        let found = |page| Ok(Changed::Mirrors(Box::new(page)));
+        let log = |record: MirrorRecord| records.push(record.into());
         match step {
             Step::Describe(topic, index) => {
-                let page = self.mirror_reports.describe(name, (topic, *index), image);
-                return Ok(Changed::Mirrors(Box::new(page)));
+                return found(self.mirror_reports.describe(name, (topic, *index), image));
             }
-            Step::Marks(keys) => return Ok(Changed::Mirrors(Box::new(marks(keys, image)))),
+            Step::Marks(keys) => return found(marks(keys, image)),
+            Step::Ledger(book, first) => return found(ledger::read(name, *book, *first, image)),
+            Step::Origins(ids) => return found(ledger::topic_origins(name, ids, image)),
+            Step::Amend(book, all) => ledger::amend(&known()?.name, *book, all, image, records)?,
             Step::Mark(key, mark) => next_mark(*key, mark, image)?.into_iter().for_each(log),
             Step::Define {
                 definition,
                 replaces,
             } => {
-                check_definition(definition, *replaces, image)?;
+                define(definition, *replaces, image, records)?;
                 self.mirror_reports.clear_notes(name, image);
-                MirrorRecord::of_definition(definition.clone()).for_each(log);
             }
             Step::SetState(state) => MirrorRecord::of_definition(Definition {
                 state: *state,
                 ..known()?.clone()
             })
             .for_each(log),
-            Step::Delete => {
-                check_unused(name, image)?;
-                log(MirrorRecord::Deleted(name.to_owned()));
-            }
+            Step::Delete => delete(name, image, records)?,
             Step::AcceptLoss(topics) => {
                 let is_chosen = |key: &Key| {
                     topic_of(key).is_some_and(|it| topics.is_empty() || topics.contains(&it.topic))
@@ -80,7 +81,7 @@ impl Controller {
             Step::Notes(node, notes) => self.mirror_reports.add_notes(name, *node, notes, image),
             Step::Account(report) => self.mirror_reports.add_account(name, report, image),
             Step::Topic(topic) => self.follow_topic(known()?, topic, image, records)?,
-            Step::Adopt(link) => adopt(known()?, link, image, records)?,
+            Step::Adopt(link) => take_over(known()?, link, image, records)?,
             Step::Rebuild(topic, former) => {
                 self.rebuild_topic(known()?, topic, *former, image, records)?
             }
@@ -102,7 +103,35 @@ fn active<'a>(name: &str, topic: &str, image: &'a Image) -> Option<&'a Link> {
     image.mirrors.active(topic).filter(|it| it.mirror == name)
 }
 
-fn check_unused(name: &str, image: &Image) -> Result<(), ChangeError> {
+fn define(
+    definition: &Definition,
+    replaces: bool,
+    image: &Image,
+    records: &mut Vec<MetadataRecord>,
+) -> Result<(), ChangeError> {
+    check_definition(definition, replaces, image)?;
+    // The ledger comes first, because a mirror without one counts as one of release 0.4.0.
+    if !image.mirrors.definitions.contains_key(&definition.name) {
+        ledger::begin(&definition.name, image, records);
+    }
+    records.extend(MirrorRecord::of_definition(definition.clone()).map(Into::into));
+    Ok(())
+}
+
+fn take_over(
+    mirror: &Definition,
+    link: &Link,
+    image: &Image,
+    records: &mut Vec<MetadataRecord>,
+) -> Result<(), ChangeError> {
+    adopt(mirror, link, image, records)?;
+    if records.is_empty() {
+        return Ok(());
+    }
+    ledger::note_takeover(&mirror.name, link.id, image, records)
+}
+
+fn delete(name: &str, image: &Image, records: &mut Vec<MetadataRecord>) -> Result<(), ChangeError> {
     if let Some(link) = image
         .mirrors
         .links
@@ -117,6 +146,8 @@ fn check_unused(name: &str, image: &Image) -> Result<(), ChangeError> {
             ),
         );
     }
+    records.push(MirrorRecord::Deleted(name.to_owned()).into());
+    ledger::clear(name, image, records);
     Ok(())
 }
 

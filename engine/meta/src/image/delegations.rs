@@ -76,7 +76,8 @@ impl MetadataRecord {
     }
 }
 
-/// At most one owner for each mirror, and for each group with settings.
+/// At most one owner for each mirror, and for each group with settings. The pages of the mirrors' ledgers
+/// are stored here too, under names that no mirror has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delegations(BTreeMap<Work, BTreeMap<String, Owner>>);
 

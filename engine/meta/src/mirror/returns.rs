@@ -21,7 +21,7 @@ pub const SPANS_MAX: usize = 16;
     rkyv::Deserialize,
 )]
 pub struct Span {
-    /// The offset after its last record in this cluster.
+    /// In this cluster, the offset after its last record, or after the markers and gaps that follow.
     pub end: i64,
     pub source_start: i64,
     pub count: i64,

@@ -1,17 +1,19 @@
 //! Copies the settings that groups have of their own, such as `share.isolation.level`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::ErrorCode;
 use highwater_client::calls::{AlterConfig, AlterGroupConfigs, ConfigOperation, Target};
 use highwater_client::driver::Runtime;
 use highwater_meta::config::group::KEYS;
 use highwater_meta::mirror::account::{Entry, Subject, Weight};
+use highwater_meta::mirror::ledger::{Book, fingerprint};
 
-use super::GroupSurvey;
+use super::{GroupSurvey, Pair};
 use crate::MirrorError;
 use crate::bulk::settings::{Described, Kind, describe};
 use crate::bulk::{pipelined, take};
+use crate::ledger::Ledger;
 use crate::sites::{Action, Sites};
 
 fn note(text: String) -> Entry {
@@ -20,10 +22,12 @@ fn note(text: String) -> Entry {
 
 /// The source's own settings that differ here, and the entries of those that are not copied.
 ///
-/// A group that runs in this cluster keeps the settings that it has got here.
+/// `copied` has the keys that the source had set before. A group that runs in this cluster keeps the
+/// settings that it has got here.
 fn changes(
     theirs: &Described,
     ours: &Described,
+    copied: &str,
     has_moved: bool,
 ) -> (Vec<AlterConfig>, Vec<Entry>) {
     let (mut changes, mut entries) = (Vec::new(), Vec::new());
@@ -45,14 +49,28 @@ fn changes(
         }
     }
 
-    // As with ACLs, a setting that only this cluster has may be intended.
     for key in ours.own.difference(&theirs.own) {
+        if !has_moved && copied.split(' ').any(|it| it == key) {
+            changes.push(AlterConfig {
+                name: key.clone(),
+                operation: ConfigOperation::Unset,
+            });
+            continue;
+        }
         entries.push(note(format!(
             "{key}={} is set only here",
             ours.effective[key]
         )));
     }
     (changes, entries)
+}
+
+/// How the settings of some groups differ between both clusters.
+struct Comparison {
+    calls: Vec<AlterGroupConfigs>,
+    /// By group, the keys that the source sets, separated by spaces.
+    keys: BTreeMap<String, String>,
+    entries: Vec<Entry>,
 }
 
 impl<R: Runtime> Sites<R> {
@@ -63,22 +81,68 @@ impl<R: Runtime> Sites<R> {
         action: Action,
     ) -> Vec<Entry> {
         // Classic groups have no settings, and brokers with only such groups reject the question.
-        let pairs = survey
-            .pairs
-            .iter()
-            .filter(|it| !["", "classic"].contains(&&it.here.kind[..]));
-        let pairs = Vec::from_iter(pairs);
+        let has_settings = |it: &&Pair| !["", "classic"].contains(&&it.here.kind[..]);
+        let pairs: Vec<_> = survey.pairs.iter().filter(has_settings).collect();
+        if pairs.is_empty() {
+            return Vec::new();
+        }
+        let mut ledger = match Ledger::load(&self.local, &self.mirror.name, Book::Groups).await {
+            Ok(ledger) => ledger,
+            Err(error) => return vec![MirrorError::Local(error).entry(Subject::Settings)],
+        };
+
+        let Comparison {
+            calls,
+            mut keys,
+            mut entries,
+        } = self.compare_group_settings(pairs, &ledger).await;
+        let results = pipelined(calls, async |call: AlterGroupConfigs| {
+            let entry = match action {
+                Action::Look => Entry::new(
+                    Subject::Settings,
+                    Weight::Pending,
+                    "its settings are not copied yet",
+                ),
+                Action::Apply => {
+                    MirrorError::Local(self.local.call(Target::Any, &call).await.err()?)
+                        .entry(Subject::Settings)
+                }
+            };
+            Some((call.group, entry))
+        });
+        for (group, entry) in results.await.into_iter().flatten() {
+            // The ledger keeps the former keys of this group, so that the next round repeats a removal.
+            keys.remove(&group);
+            entries.push(entry.of_group(&group));
+        }
+
+        if action == Action::Apply {
+            for (group, keys) in keys {
+                ledger.set(fingerprint(&group), Some(&keys));
+            }
+            let failure = ledger.save(&self.local).await.err();
+            entries.extend(failure.map(|error| MirrorError::Local(error).entry(Subject::Settings)));
+        }
+        entries
+    }
+
+    async fn compare_group_settings(&self, pairs: Vec<&Pair>, ledger: &Ledger) -> Comparison {
         let names = BTreeSet::from_iter(pairs.iter().map(|it| &it.here.name));
         let mut theirs = describe(&self.source, Kind::Group, names.iter().copied(), None).await;
         let mut ours = describe(&self.local, Kind::Group, names, None).await;
 
-        let (mut entries, mut calls) = (Vec::new(), Vec::new());
+        let (mut entries, mut calls, mut keys) = (Vec::new(), Vec::new(), BTreeMap::new());
         for pair in pairs {
             let group = &pair.here.name;
             let theirs = take(&mut theirs, group).map_err(MirrorError::Source);
             let found = match theirs.and_then(|theirs| Ok((theirs, take(&mut ours, group)?))) {
                 Ok((theirs, ours)) => {
-                    let (changes, found) = changes(&theirs, &ours, !pair.ours.local.is_empty());
+                    let copied = ledger.get(fingerprint(group)).unwrap_or_default();
+                    let (changes, found) =
+                        changes(&theirs, &ours, copied, !pair.ours.local.is_empty());
+                    let known = KEYS.iter().map(|key| key.name);
+                    let set: Vec<_> = known.filter(|key| theirs.own.contains(*key)).collect();
+                    keys.insert(group.clone(), set.join(" "));
                     calls.extend((!changes.is_empty()).then(|| AlterGroupConfigs {
                         group: group.clone(),
                         changes,
@@ -97,22 +161,10 @@ impl<R: Runtime> Sites<R> {
             };
             entries.extend(found.into_iter().map(|it| it.of_group(group)));
         }
-
-        let results = pipelined(calls, async |call: AlterGroupConfigs| {
-            let entry = match action {
-                Action::Look => Entry::new(
-                    Subject::Settings,
-                    Weight::Pending,
-                    "its settings are not copied yet",
-                ),
-                Action::Apply => {
-                    MirrorError::Local(self.local.call(Target::Any, &call).await.err()?)
-                        .entry(Subject::Settings)
-                }
-            };
-            Some(entry.of_group(&call.group))
-        });
-        entries.extend(results.await.into_iter().flatten());
-        entries
+        Comparison {
+            calls,
+            keys,
+            entries,
+        }
     }
 }

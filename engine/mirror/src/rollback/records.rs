@@ -1,6 +1,7 @@
 //! The rollback of one partition: it appends the records after its mark.
 
 use std::collections::VecDeque;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 
 use highwater_base::BatchHeader;
@@ -35,6 +36,25 @@ pub(super) struct Log<'a> {
 }
 
 impl Log<'_> {
+    /// What earlier commands have copied.
+    pub fn mark(&self) -> &Mark {
+        &self.topic.marks[self.at.partition as usize]
+    }
+
+    /// The first offset that an application has written in this cluster.
+    pub fn written_from(&self) -> i64 {
+        self.topic
+            .written_from
+            .get(self.at.partition as usize)
+            .copied()
+            .unwrap_or(0)
+    }
+
+    /// The first offset that a mark does not cover.
+    pub fn first_unsent(&self, mark: &Mark) -> i64 {
+        mark.spans.last().map_or(self.offsets.start, |it| it.end)
+    }
+
     pub fn has_setting(&self, key: &str, part: &str) -> bool {
         self.topic
             .settings
@@ -48,7 +68,7 @@ impl Log<'_> {
 }
 
 /// The committed records of a range, batch by batch.
-struct Records {
+pub(super) struct Records {
     reader: Reader,
     position: Position,
     end: i64,
@@ -57,7 +77,7 @@ struct Records {
 }
 
 impl Records {
-    async fn open<R: Runtime>(
+    pub async fn open<R: Runtime>(
         client: &Client<R>,
         (at, id): (&TopicPartition, [u8; 16]),
         offsets: Range<i64>,
@@ -89,7 +109,10 @@ impl Records {
                     offset: it.offset.0,
                     timestamp: stamp.unwrap_or(it.timestamp),
                     codec,
-                    has_key: it.key.is_some(),
+                    key: it
+                        .key
+                        .map(|key| BuildHasherDefault::<DefaultHasher>::new().hash_one(key)),
+                    is_tombstone: it.is_tombstone,
                     fields: it.tail.to_vec(),
                 }),
                 Streamed::Unpacked(_) => {}
@@ -99,7 +122,7 @@ impl Records {
         Ok(records)
     }
 
-    async fn next<R: Runtime>(&mut self) -> Result<Option<Vec<Record>>, MirrorError> {
+    pub async fn next<R: Runtime>(&mut self) -> Result<Option<Vec<Record>>, MirrorError> {
         while self.batches.is_empty() && self.position.read < self.end {
             // The gaps need no markers here, however long they are.
             self.position = Position::at(self.position.read);
@@ -182,7 +205,7 @@ impl<R: Runtime> Sites<R> {
 
     /// Decides on the last batch of an interrupted command. Returns the number of its records if it is sent
     /// again although it may have arrived behind those of another producer.
-    async fn settle_doubt(
+    pub(super) async fn settle_doubt(
         &self,
         log: &Log<'_>,
         mark: &mut Mark,
@@ -226,58 +249,63 @@ impl<R: Runtime> Sites<R> {
         Ok(())
     }
 
-    /// Appends the records after the writer's mark. Returns how many offsets this cluster has deleted
-    /// there.
+    /// Appends the records after the writer's mark.
     async fn append(
         &self,
         log: &Log<'_>,
+        counted_start: i64,
         writer: &mut Writer<'_, R>,
         translation: &mut Translation,
         progress: Progress<'_>,
-    ) -> Result<i64, MirrorError> {
-        let from = writer
-            .mark
-            .spans
-            .last()
-            .map_or(log.offsets.start, |it| it.end);
+    ) -> Result<(), MirrorError> {
+        let from = log.first_unsent(&writer.mark);
         if from >= log.offsets.end {
-            return Ok(0);
+            return Ok(());
         }
 
         let mut records =
             Records::open(&self.local, (&log.at, log.topic.id), from..log.offsets.end).await?;
+        if records.reader.start > from.max(counted_start) {
+            return Err(MirrorError::Other(
+                "this cluster has deleted records since the count; raise the topic's retention, and repeat \
+                 this command"
+                    .into(),
+            ));
+        }
         while let Some(batch) = records.next::<R>().await? {
             progress(&log.at, log.offsets.end - records.position.read);
             writer.add(batch, translation).await?;
         }
         writer.flush(translation).await?;
-        Ok((records.reader.start - from).max(0))
+
+        // The mark also covers the markers after the last record, or their deletion would count as a loss.
+        if let Some(last) = writer.mark.spans.last_mut() {
+            last.end = log.offsets.end;
+        }
+        Ok(())
     }
 
     /// Without a `producer` it only counts, and translates the offsets that the records would get. A
-    /// partition that fails while it appends has a result, but no translation.
+    /// partition that fails while it appends has a result, but no translation. `counted_start` is the log
+    /// start for which the losses were counted.
     pub(super) async fn return_log(
         &self,
         log: &Log<'_>,
+        counted_start: i64,
         mut translation: Translation,
         producer: Option<ProducerIdentity>,
         progress: Progress<'_>,
     ) -> Result<(Returned, Option<Translation>, Vec<Entry>), MirrorError> {
         let (base, mut found) = (log.offsets.start, Vec::new());
-        let mut note = |subject, text: String| {
-            found.push(Entry::new(
-                subject,
-                Weight::Note,
-                format!("partition {}: {text}", log.at.partition),
-            ));
-        };
 
-        let mut mark = log.topic.marks[log.at.partition as usize].clone();
-        let was_in_doubt = mark.unconfirmed.is_some();
+        let mut mark = log.mark().clone();
         let repeated = self.settle_doubt(log, &mut mark).await;
         if let Some(count) = repeated.map_err(MirrorError::at_source)? {
-            let text = format!("{count} records of an interrupted command may be there twice");
-            note(Subject::Records, text);
+            let text = format!(
+                "partition {}: {count} records of an interrupted command may be there twice",
+                log.at.partition
+            );
+            found.push(Entry::new(Subject::Records, Weight::Note, text));
         }
         check_mark(log, &mark)?;
         self.retrace(log, &mark, &mut translation).await?;
@@ -286,19 +314,12 @@ impl<R: Runtime> Sites<R> {
         let present = mark.spans.iter().map(|it| it.count as u64).sum();
         let mut writer = Writer::new(self, log, producer, mark);
         let mut result = self
-            .append(log, &mut writer, &mut translation, progress)
+            .append(log, counted_start, &mut writer, &mut translation, progress)
             .await;
-        if result.is_ok() && (was_in_doubt || writer.written > 0) {
-            result = writer.store_mark().await.and(result);
+        if result.is_ok() && writer.mark != *log.mark() {
+            result = writer.store_mark().await;
         }
-        match &result {
-            Ok(0) => {}
-            Ok(count) => note(
-                Subject::History,
-                format!("{count} offsets since the switch were deleted here"),
-            ),
-            Err(error) => found.push(failure(&log.at, error)),
-        }
+        found.extend(result.as_ref().err().map(|error| failure(&log.at, error)));
         translation.end = writer.mark.spans.last().map_or(base, Span::source_end);
 
         let returned = Returned {

@@ -1,17 +1,19 @@
 //! The topics of a rollback, and what the source needs before it can take their records.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use highwater_client::calls::{CreatePartitions, CreateTopic, Target};
 use highwater_client::driver::Runtime;
 use highwater_client::group::TopicPartition;
 use highwater_client::metadata::TopicMetadata;
+use highwater_meta::mirror::MirroredTopic;
 use highwater_meta::mirror::account::{Entry, Subject, Weight};
 use highwater_meta::mirror::returns::Mark;
 use highwater_meta::mirror::settings::{Settings, is_copied};
-use highwater_meta::mirror::{MirroredTopic, Phase, State};
 
+use super::choice::{Choice, Links};
+use super::losses::Loss;
 use crate::MirrorError;
 use crate::bulk::partitions::{Bound, bounds};
 use crate::bulk::settings::{self, Described, Kind};
@@ -19,7 +21,7 @@ use crate::bulk::take;
 use crate::description::describe;
 use crate::release::agrees;
 use crate::sites::{Sites, Topics, topics_of};
-use crate::topics::{Selection, original, set};
+use crate::topics::{original, set};
 use crate::translation::translate;
 
 const BATCH_BYTES: &str = "max.message.bytes";
@@ -36,6 +38,17 @@ const ESSENTIAL: [&str; 5] = [
 const LEADER_ATTEMPTS: usize = 100;
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
 
+/// The topics of a rollback, before it has changed anything.
+#[derive(Debug)]
+pub(super) struct Plan {
+    pub topics: Vec<Topic>,
+    /// The names of the topics that the mirror is still copying.
+    pub copies: BTreeSet<String>,
+    pub entries: Vec<Entry>,
+    /// Those of whole topics.
+    pub losses: Vec<Loss>,
+}
+
 /// A topic whose newer records go back.
 #[derive(Debug)]
 pub(super) struct Topic {
@@ -44,6 +57,11 @@ pub(super) struct Topic {
     pub source_id: [u8; 16],
     /// By partition: both clusters have the same records before this offset.
     pub switched_at: Vec<i64>,
+    /// By partition, the first offset that was written here. It differs from `switched_at` if the source
+    /// needs the whole topic again. Partitions that were added here have none.
+    pub written_from: Vec<i64>,
+    /// The topic's settings in this cluster.
+    pub local_settings: Settings,
     /// By partition, what earlier commands have copied.
     pub marks: Vec<Mark>,
     /// Why the source's topic has nothing in common with this one, if that is so.
@@ -79,7 +97,7 @@ fn switched_at(
     copy: Option<&MirroredTopic>,
     source: &Topics,
 ) -> Result<Vec<i64>, &'static str> {
-    let copy = copy.filter(|it| it.link.id == ours.id.0).ok_or(
+    let copy = copy.ok_or(
         "it is no copy, and the source has a topic of this name with other records; leave it out with \
          --topic, or delete one of them",
     )?;
@@ -156,81 +174,36 @@ impl<R: Runtime> Sites<R> {
         changes
     }
 
-    /// Returns the topics to roll back, the names of those that are still copies, and the entries of both.
-    pub(super) async fn plan_topics(
-        &self,
-        names: &[String],
-    ) -> Result<(Vec<Topic>, BTreeSet<String>, Vec<Entry>), MirrorError> {
-        let selection = Selection::of(&self.mirror)?;
-        let (local, source) = (
-            topics_of(&self.local, None).await?,
-            self.source_topics(None).await?,
-        );
+    /// Plans the rollback of the topics with these names, or of all that belong to the migration.
+    pub(super) async fn plan_topics(&self, names: &[String]) -> Result<Plan, MirrorError> {
+        let local = topics_of(&self.local, None).await?;
+        let source = self.source_topics(None).await?;
         let all = describe(&self.local, "").await?;
-        let links = BTreeMap::from_iter(all.topics.iter().map(|it| (&it.link.topic, it)));
-        let belongs = |it: &TopicMetadata| match links.get(&it.name) {
-            // The link of a deleted mirror has no name, and still says where the topic was switched.
-            Some(copy) if copy.link.id == it.id.0 && !copy.link.mirror.is_empty() => {
-                copy.link.mirror == self.mirror.name
-            }
-            _ => selection.has_topic(it),
-        };
-        if let Some(name) = names
-            .iter()
-            .find(|name| !local.get(*name).is_some_and(belongs))
-        {
-            return Err(MirrorError::Other(format!(
-                "this cluster has no topic {name:?} that the mirror selects"
-            )));
-        }
-
-        let is_chosen = |name: &String| names.is_empty() || names.contains(name);
-        let is_copy = |it: &&TopicMetadata| {
-            links
-                .get(&it.name)
-                .is_some_and(|it| it.link.phase != Phase::Released)
-        };
-        let chosen = local
-            .values()
-            .filter(|it| belongs(it) && is_chosen(&it.name));
-        let (copies, mut chosen): (Vec<_>, Vec<_>) = chosen.partition(is_copy);
-        let deleted = links
-            .values()
-            .filter(|it| it.link.mirror == self.mirror.name && it.partitions.is_empty());
-        let mut entries =
-            Vec::from_iter(deleted.filter(|it| is_chosen(&it.link.topic)).map(|it| {
-                note(
-                    Subject::Topics,
-                    "it was deleted here, and stays at the source".into(),
-                )
-                .of_topic(&it.link.topic)
-            }));
-
-        // Beside a mirror that goes on, a topic without a link may have nothing to do with the migration.
-        if names.is_empty() && self.mirror.state != State::Finished {
-            let text = "it stays here, because it is no copy and the mirror has not finished; --topic \
-                        takes it";
-            for it in chosen.extract_if(.., |it| !links.contains_key(&it.name)) {
-                entries.push(note(Subject::Topics, text.into()).of_topic(&it.name));
-            }
-        }
+        let links: Links<'_> = all.topics.iter().map(|it| (&it.link.topic, it)).collect();
+        let Choice {
+            chosen,
+            copies,
+            mut entries,
+            losses,
+        } = self.choose_topics(names, (&local, &source), &links).await?;
 
         let mut topics = self.plan_each(&chosen, &links, &source, &mut entries).await;
         self.load_marks(&mut topics).await?;
         entries.extend(self.drop_namesakes(&mut topics).await);
         entries.extend(topics.iter().filter_map(growth));
-        Ok((
+        Ok(Plan {
             topics,
-            copies.into_iter().map(|it| it.name.clone()).collect(),
+            copies,
             entries,
-        ))
+            losses,
+        })
     }
 
     /// What each topic needs at the source. One that cannot go back gets an entry instead.
     async fn plan_each(
         &self,
         chosen: &[&TopicMetadata],
-        links: &BTreeMap<&String, &MirroredTopic>,
+        links: &Links<'_>,
         source: &Topics,
         entries: &mut Vec<Entry>,
     ) -> Vec<Topic> {
@@ -258,11 +231,18 @@ impl<R: Runtime> Sites<R> {
                     Some(theirs) => self.changes_of_existing(&ours, theirs, &mut found),
                     None => settings_of_new(&ours, &known, &mut found),
                 };
-                let common = switched_at(it, links.get(&it.name).copied(), source);
+                let copy = links
+                    .get(&it.name)
+                    .copied()
+                    .filter(|copy| copy.link.id == it.id.0);
+                let checkpoints = copy.iter().flat_map(|copy| &copy.partitions);
+                let common = switched_at(it, copy, source);
                 Ok::<_, MirrorError>(Topic {
                     name: it.name.clone(),
                     id: it.id.0,
                     source_id: original.map_or([0; 16], |it| it.id.0),
+                    written_from: checkpoints.map(|(stored, _)| stored.agreed_end).collect(),
+                    local_settings: ours.effective,
                     marks: Vec::new(),
                     unrelated: common.as_ref().err().copied(),
                     switched_at: common.unwrap_or_else(|_| vec![0; it.partitions.len()]),
@@ -289,7 +269,7 @@ impl<R: Runtime> Sites<R> {
         topics
     }
 
-    async fn load_marks(&self, topics: &mut [Topic]) -> Result<(), MirrorError> {
+    pub(super) async fn load_marks(&self, topics: &mut [Topic]) -> Result<(), MirrorError> {
         let keys = |it: &Topic| {
             Vec::from_iter((0..it.switched_at.len() as i32).map(|index| (it.id, index)))
         };
@@ -298,6 +278,7 @@ impl<R: Runtime> Sites<R> {
             .await?;
 
         for topic in topics {
+            topic.marks.clear();
             for key in keys(topic) {
                 let mut mark = stored.remove(&key).unwrap_or_default();
                 // A topic that the source has deleted since needs all records again.

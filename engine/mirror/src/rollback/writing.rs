@@ -32,7 +32,9 @@ pub(super) struct Record {
     pub timestamp: i64,
     /// That of its batch.
     pub codec: Codec,
-    pub has_key: bool,
+    /// A hash of its key, if it has one.
+    pub key: Option<u64>,
+    pub is_tombstone: bool,
     /// The key, the value and the headers, as they are encoded.
     pub fields: Vec<u8>,
 }
@@ -146,7 +148,7 @@ impl Rules {
                 "a timestamp that is {} ms from now; raise {key} at the source, where it is {limit_ms}",
                 ahead_ms.saturating_abs()
             ),
-            None if self.needs_key && !record.has_key => {
+            None if self.needs_key && record.key.is_none() => {
                 "no key; remove compact from cleanup.policy at the source".to_owned()
             }
             None => return Ok(()),

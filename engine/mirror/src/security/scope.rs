@@ -134,7 +134,8 @@ pub(super) struct SharedPermissions<'a> {
     of_anybody: Scope,
 }
 
-fn single_user(acl: &Acl) -> Option<&str> {
+/// `None` for roles, groups and the wildcard.
+pub(super) fn single_user(acl: &Acl) -> Option<&str> {
     acl.principal
         .strip_prefix("User:")
         .filter(|name| *name != WILDCARD)

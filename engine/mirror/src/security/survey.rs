@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_client::driver::Runtime;
-use highwater_meta::mirror::Phase;
+use highwater_meta::mirror::account::Entry;
+use highwater_meta::mirror::{MirroredTopic, Phase};
 use highwater_security::acl::{Acl, Operation, Permission, ResourceType, WILDCARD};
 
+use super::note;
 use super::scope::{Names, Scope, prefix_of};
 use crate::MirrorError;
 use crate::bulk::groups::offsets;
-use crate::description::describe;
 use crate::sites::{Sites, topics_of};
 
 /// Begins the names of the topics that each cluster keeps for itself, which mirrors exclude by default.
@@ -31,10 +32,10 @@ impl<R: Runtime> Sites<R> {
     pub(super) async fn scope(
         &self,
         actor: Actor,
+        copies: Vec<MirroredTopic>,
         [theirs, ours]: [&BTreeSet<Acl>; 2],
-        notes: &mut Vec<String>,
+        notes: &mut Vec<Entry>,
     ) -> Result<Scope, MirrorError> {
-        let copies = describe(&self.local, &self.mirror.name).await?.topics;
         let links = copies.into_iter().map(|copy| copy.link);
         let mut topics = Names::default();
         topics.literals.extend(
@@ -111,7 +112,7 @@ impl<R: Runtime> Sites<R> {
         actor: Actor,
         topics: &Names,
         theirs: &BTreeSet<Acl>,
-        notes: &mut Vec<String>,
+        notes: &mut Vec<Entry>,
     ) -> Result<Names, MirrorError> {
         let mut groups = Names::of_pattern(&self.mirror.groups).unwrap_or_default();
         // The default pattern also matches the groups of this cluster's own applications.
@@ -131,9 +132,9 @@ impl<R: Runtime> Sites<R> {
         let is_final = actor == Actor::User;
         let (mut candidates, errors) = self.source_groups(is_final).await?;
         if is_final && let Some(error) = errors.first() {
-            notes.push(format!(
+            notes.push(note(format!(
                 "the ACLs of groups that the source cannot list may be missing: {error}"
-            ));
+            )));
         }
         candidates.retain(|listed| with_acls.has(&listed.name) && !groups.has(&listed.name));
 

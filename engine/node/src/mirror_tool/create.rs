@@ -29,6 +29,8 @@ topics here keep their history, retention, tiering and groups. Records that were
 move to TOPIC.diverged-ID.
 
 The mirror works with the rights of the user who has created or last replaced it.";
+/// The value of `--accept-loss` without a pattern. No topic has this name.
+const THIS_COMMAND: &str = "this command";
 /// How long the command waits for the first result of the nodes.
 const START_MS: u64 = 15_000;
 /// The way back of one topic ends after so many failures. The command then goes on when it is repeated.
@@ -63,22 +65,24 @@ pub struct Arguments {
     /// Bytes per second that each node copies at most, such as 50MB.
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     rate: Option<u64>,
-    /// Also copy the ACLs of the mirrored topics and groups, and the members of their roles.
+    /// Also copy the ACLs of the mirrored topics and groups and the members of their roles, and remove them
+    /// when the source does.
     #[arg(long)]
     acls: bool,
-    /// Also copy quotas.
+    /// Also copy quotas, and remove them when the source does.
     #[arg(long)]
     quotas: bool,
-    /// Topics that go on by themselves if the source deletes records before they are copied, such as
-    /// '.*-repartition'.
-    #[arg(long, value_name = "PATTERN")]
-    accept_loss: Option<String>,
+    /// Without a pattern: go on although this command deletes records here, which the dry run counts. With
+    /// one, such as '.*-repartition': these topics go on by themselves if records are deleted before they
+    /// are copied. Pass it twice for both.
+    #[arg(long, value_name = "PATTERN", num_args = 0..=1, default_missing_value = THIS_COMMAND)]
+    accept_loss: Vec<String>,
     /// Give an existing mirror these options. Its topics stay in it, and so do the retention settings that
     /// --config does not name.
     #[arg(long)]
     pub(super) replace: bool,
     /// Take the source's retention, log start and other settings where the topics have their own, except
-    /// for --config. This deletes the records that the source no longer has.
+    /// for --config. This deletes the records that the source no longer has, which needs --accept-loss.
     #[arg(long)]
     pub(super) follow_source: bool,
     #[command(flatten)]
@@ -96,6 +100,8 @@ fn rate(text: &str) -> Result<u64, String> {
 
 impl Arguments {
     pub(super) fn definition(&self) -> Definition {
+        let patterns = self.accept_loss.iter().map(String::as_str);
+        let patterns: Vec<_> = patterns.filter(|it| *it != THIS_COMMAND).collect();
         Definition {
             name: self.named.name.clone(),
             source: self.source.clone(),
@@ -109,7 +115,7 @@ impl Arguments {
             acls: self.acls,
             quotas: self.quotas,
             state: State::Running,
-            accepted_losses: self.accept_loss.clone().unwrap_or_default(),
+            accepted_losses: patterns.join("|"),
         }
     }
 }
@@ -178,6 +184,13 @@ pub(super) async fn run(it: &Arguments) -> Result<(), CommandError> {
     account.sentences().iter().for_each(|note| warn(note));
     plan.deletions.announce();
     let action = plan.action();
+    let lacks_acceptance =
+        !plan.deletions.is_harmless() && !it.accept_loss.iter().any(|it| it == THIS_COMMAND);
+    let needs = if lacks_acceptance {
+        "; that needs --accept-loss"
+    } else {
+        ""
+    };
     if !it
         .confirmation
         .implied(plan.is_harmless())
@@ -189,8 +202,13 @@ pub(super) async fn run(it: &Arguments) -> Result<(), CommandError> {
         return Ok(print_either(
             common.json,
             &document,
-            &line(&format!("Would {action}")),
+            &line(&format!("Would {action}{needs}")),
         )?);
+    }
+    if lacks_acceptance {
+        return Err(CommandError::Failed(format!(
+            "nothing was changed, because this would {action}{needs}"
+        )));
     }
     execute(it, &client, &plan).await?;
 

@@ -18,7 +18,7 @@ use highwater_meta::mirror::{
 };
 use highwater_mirror::effects::OwnSettings;
 use highwater_mirror::promotion::{Attempt, Promotion};
-use highwater_mirror::release::{self, End, Switch};
+use highwater_mirror::release::{self, End, Shortfall, Switch};
 use highwater_mirror::{Sites, change, chosen};
 use serde_json::json;
 
@@ -238,7 +238,26 @@ async fn wait_and_promote(
     }
 }
 
-pub(super) async fn fail_over(it: &Arguments, deletes: bool) -> Result<(), CommandError> {
+/// The command that makes topics writable without asking the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Release {
+    /// Going on without the last records is its purpose, so the confirmation accepts that.
+    Failover,
+    Deletion {
+        accepts_loss: bool,
+    },
+}
+
+fn uncopied(shortfall: Shortfall) -> String {
+    match (counted(shortfall.offsets, "offset"), shortfall.is_partial) {
+        (offsets, false) => format!("{offsets} when the source was last seen"),
+        _ if shortfall.offsets == 0 => "an unknown number".to_owned(),
+        (offsets, true) => format!("at least {offsets}"),
+    }
+}
+
+pub(super) async fn fail_over(it: &Arguments, command: Release) -> Result<(), CommandError> {
+    let deletes = command != Release::Failover;
     let (name, client) = (&it.named.name, it.named.common.connect.connect().await?);
     let (_, all) = find(&client, name).await?;
     let topics = chosen(&all, &it.topics).map_err(failed)?;
@@ -252,11 +271,25 @@ pub(super) async fn fail_over(it: &Arguments, deletes: bool) -> Result<(), Comma
     );
     // A failover takes nothing more from the source, so every setting and log start stays.
     let deletions = Forecast::default();
+    let is_harmless = topics.is_empty();
+    let shortfall = Shortfall::of(&client, (name, &all), topics).await;
     let action = format!(
-        "make {count} writable without the records that are not copied{and}, which deletes {}",
+        "make {count} writable without the records that are not copied ({}){and}, which deletes {}",
+        uncopied(shortfall),
         deletions.amount()
     );
-    let executes = it.confirmation.implied(topics.is_empty()).allows(&action)?;
+    let lacks_acceptance = command
+        == Release::Deletion {
+            accepts_loss: false,
+        }
+        && shortfall != Shortfall::default();
+    let executes = it.confirmation.implied(is_harmless).allows(&action)?;
+    if executes && lacks_acceptance {
+        return Err(CommandError::Failed(format!(
+            "nothing was changed, because this would {action}; promote the mirror first, or pass \
+             --accept-loss"
+        )));
+    }
     let switch = release::fail_over(&client, name, &it.topics, !executes)
         .await
         .map_err(failed)?;
@@ -266,6 +299,7 @@ pub(super) async fn fail_over(it: &Arguments, deletes: bool) -> Result<(), Comma
 
     let topics = BTreeSet::from_iter(switch.ends.iter().map(|end| &end.topic));
     let summary = match (executes, deletes) {
+        (false, _) if lacks_acceptance => format!("Would {action}; that needs --accept-loss"),
         (false, _) => format!("Would {action}"),
         (true, true) => format!("Deleted the mirror {name}"),
         (true, false) => format!("Made {} writable", counted(topics.len() as u64, "topic")),

@@ -9,7 +9,7 @@ use highwater_cli_base::output::{Table, counted, line, or_dash};
 use highwater_cli_base::progress::Waiting;
 use highwater_cli_base::watch::Report;
 use highwater_client::group::TopicPartition;
-use highwater_mirror::rollback::Rollback;
+use highwater_mirror::rollback::{Amount, Request, Rollback};
 use serde_json::{Value, json};
 
 use super::{Named, SourceAccess, failed, find, show};
@@ -18,8 +18,12 @@ pub(super) const HELP: &str = "Examples:
   highwater mirror rollback old --dry-run
   highwater mirror rollback old --source-config kafka-admin.properties
 
-Stop the applications first. The command can be repeated, and copies only what the source lacks. For a
-source that is Highwater, a mirror in the other direction keeps the offsets.";
+Stop the applications first. The command counts the records and tombstones that this cluster has deleted
+since the switch, and changes nothing if there are any, unless you pass --accept-loss. Attached topics stay
+here, and so do topics that are older than the mirror.
+
+The command can be repeated, and copies only what the source lacks. For a source that is Highwater, a mirror
+in the other direction keeps the offsets.";
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -28,6 +32,9 @@ pub struct Arguments {
     /// Only this topic, and the offsets that groups have in it. May be repeated.
     #[arg(long = "topic", value_name = "TOPIC")]
     topics: Vec<String>,
+    /// Roll back although the source will lack records or deletions of keys; the dry run counts them.
+    #[arg(long)]
+    accept_loss: bool,
     #[command(flatten)]
     access: SourceAccess,
     #[command(flatten)]
@@ -50,9 +57,14 @@ pub(super) async fn run(it: &Arguments) -> Result<(), CommandError> {
             .borrow_mut()
             .show(client.now(), &format!("{left} offsets left in {at}."));
     };
-    let rollback = sites.roll_back(&it.topics, !executes, &progress).await;
+    let request = Request {
+        topics: it.topics.clone(),
+        accepts_loss: it.accept_loss,
+        is_dry_run: !executes,
+    };
+    let rollback = sites.roll_back(&request, &progress).await;
     drop(waiting);
-    report(&rollback.map_err(failed)?, executes).print(it.named.common.json)
+    report(&rollback.map_err(failed)?, !executes).print(it.named.common.json)
 }
 
 /// The partitions as a table and as JSON.
@@ -114,31 +126,68 @@ fn offsets_of(it: &Rollback) -> (Table, Vec<Value>) {
     (offsets, groups)
 }
 
-fn report(it: &Rollback, is_executed: bool) -> Report {
+/// The losses as JSON. Of `offsets` and `keys` one is set, or none if the amount is unknown.
+fn losses_of(it: &Rollback) -> Vec<Value> {
+    let documents = it.losses.iter().map(|loss| {
+        let (offsets, keys) = match loss.amount {
+            Amount::Offsets(count) => (Some(count), None),
+            Amount::Keys(count) => (None, Some(count)),
+            Amount::Unknown => (None, None),
+        };
+        json!({"topic": loss.topic, "partition": loss.partition, "offsets": offsets, "keys": keys})
+    });
+    documents.collect()
+}
+
+/// A phrase such as "300 offsets and the deletion of 1 key"; `None` without a loss.
+fn total_loss(it: &Rollback) -> Option<String> {
+    let (mut offsets, mut keys, mut is_partial) = (0, 0, false);
+    for loss in &it.losses {
+        match loss.amount {
+            Amount::Offsets(count) => offsets += count,
+            Amount::Keys(count) => keys += count,
+            Amount::Unknown => is_partial = true,
+        }
+    }
+
+    let mut parts = Vec::new();
+    parts.extend((offsets > 0).then(|| counted(offsets, "offset")));
+    parts.extend((keys > 0).then(|| format!("the deletion of {}", counted(keys, "key"))));
+    parts.extend(is_partial.then(|| "an unknown number of records".to_owned()));
+    (!parts.is_empty()).then(|| parts.join(" and "))
+}
+
+fn summary(it: &Rollback, is_dry_run: bool, is_complete: bool) -> String {
+    let records = counted(it.partitions.iter().map(|it| it.copied).sum(), "record");
+    let lost = total_loss(it).map_or(String::new(), |loss| format!(", without {loss}"));
+    let start = match (it.is_executed, is_dry_run) {
+        (true, _) => "Copied",
+        (false, true) => "Would copy",
+        (false, false) => "Nothing was changed. The rollback would copy",
+    };
+    let end = match (it.is_executed, is_complete) {
+        _ if it.needs_acceptance => "; that needs --accept-loss",
+        (true, true) => "; the applications can return to the source",
+        (true, false) => ", but the rollback is incomplete; clear the account, and repeat it",
+        (false, true) => "",
+        (false, false) => ", but the rollback would be incomplete",
+    };
+    format!("{start} {records} back{lost}{end}")
+}
+
+fn report(it: &Rollback, is_dry_run: bool) -> Report {
     let ((logs, partitions), (offsets, groups)) = (logs_of(it), offsets_of(it));
 
     let is_complete = it.account.obstacles(&[]).is_empty();
-    let records = counted(it.partitions.iter().map(|it| it.copied).sum(), "record");
-    let summary = match (is_executed, is_complete) {
-        (true, true) => format!("Copied {records} back; the applications can return to the source"),
-        (true, false) => {
-            format!(
-                "Copied {records} back, but the rollback is incomplete; clear the account, and repeat it"
-            )
-        }
-        (false, true) => format!("Would copy {records} back"),
-        (false, false) => {
-            format!("Would copy {records} back, but the rollback would be incomplete")
-        }
-    };
+    let summary = summary(it, is_dry_run, is_complete);
     let tables = [(logs, partitions.len()), (offsets, groups.len())]
         .into_iter()
         .filter(|it| it.1 > 0);
     let text = String::from_iter(tables.map(|(table, _)| table.render() + "\n"));
 
     let document = json!({
-        "executed": is_executed, "complete": is_complete, "partitions": partitions, "groups": groups,
-        "account": it.account.document(),
+        "executed": it.is_executed, "complete": is_complete, "partitions": partitions, "groups": groups,
+        "losses": losses_of(it), "account": it.account.document(),
     });
     Report {
         failure: (!is_complete).then_some(CommandError::Shown),

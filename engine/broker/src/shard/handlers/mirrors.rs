@@ -1,5 +1,7 @@
 //! The requests about mirrors, which arrive in a tagged field of CreateTopics.
 
+use std::sync::Arc;
+
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_groups::Origin;
@@ -10,6 +12,7 @@ use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_wire::create_topics::CreateTopicsResponse;
 
 use super::{Context, Encoded, Owners, Respond};
+use crate::base::partition_table::TopicEntry;
 use crate::base::request::Arrived;
 use crate::core::access::Access;
 
@@ -54,6 +57,18 @@ pub(super) fn is_late_copy(access: Access<'_>, topic: &str) -> bool {
         _ => is_copier(access) || has_id(access, PROMOTION_ID),
     };
     is_late && !mutant("X07")
+}
+
+/// The topic in which a request changes the offsets of a group, unless the request is a late copy.
+pub(super) fn topic_unless_late<'a>(
+    access: Access<'a>,
+    name: &str,
+) -> Result<&'a Arc<TopicEntry>, ErrorCode> {
+    let entry = access.topic(name)?;
+    if is_late_copy(access, name) {
+        return Err(ErrorCode::PolicyViolation);
+    }
+    Ok(entry)
 }
 
 /// A copier that has not noticed a promotion or a new retention must delete no record.

@@ -28,7 +28,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     let denial = access.denial(Operation::Delete, ResourceType::Group, decoded.group_id);
     let mut log = ChangeLog::of(access);
     for topic in decoded.topics.iter() {
-        let entry = access.topic(topic.name);
+        let entry = super::mirrors::topic_unless_late(access, topic.name);
         let mut partitions = Vec::new();
         for requested in topic.partitions.iter() {
             log.add(denial.or(entry.err()), || json!({

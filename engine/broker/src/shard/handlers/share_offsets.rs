@@ -187,12 +187,7 @@ pub(super) fn handle_alter(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arriv
     let mut offsets = Vec::new();
     for topic in decoded.topics {
         let name = topic.topic_name;
-        let entry = access.topic(name).and_then(|it| {
-            if super::mirrors::is_late_copy(access, name) {
-                return Err(ErrorCode::PolicyViolation);
-            }
-            Ok(it)
-        });
+        let entry = super::mirrors::topic_unless_late(access, name);
         for alter::RequestPartition {
             partition_index: number,
             start_offset: offset,
@@ -272,7 +267,7 @@ pub(super) fn handle_delete(
     let mut log = ChangeLog::of(access);
     let mut topics = BTreeSet::new();
     for topic in decoded.topics {
-        let id = access.topic(topic.topic_name).map(|it| it.id);
+        let id = super::mirrors::topic_unless_late(access, topic.topic_name).map(|it| it.id);
         log.add(
             denial.or(id.err()),
             || json!({"group": group, "topic": topic.topic_name}),

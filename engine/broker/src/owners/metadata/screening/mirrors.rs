@@ -21,7 +21,7 @@ const REWINDING: &[Operation] = &[Read, Write, Create, Delete, AlterConfigs];
 const TAKE_OVER: &str = "take the mirror over with `highwater mirror create --replace`";
 
 pub(super) fn check(access: Access<'_>, mirror: &str, step: &Step) -> Checked {
-    let operation = if matches!(step, Step::Describe(..) | Step::Marks(_)) {
+    let operation = if matches!(step, Step::Describe(..) | Step::Marks(_) | Step::Origins(_)) {
         Describe
     } else {
         Alter
@@ -33,6 +33,8 @@ pub(super) fn check(access: Access<'_>, mirror: &str, step: &Step) -> Checked {
         | Step::Report(_)
         | Step::Notes(..)
         | Step::Account(_)
+        | Step::Ledger(..)
+        | Step::Amend(..)
         | Step::Delete
         | Step::SetState(State::Running | State::Paused) => {}
         Step::Define { definition, .. } => check_definition(access, definition)?,
@@ -55,6 +57,9 @@ pub(super) fn check(access: Access<'_>, mirror: &str, step: &Step) -> Checked {
         Step::Marks(keys) => keys
             .iter()
             .try_for_each(|(id, _)| on_topic_id(access, &[Read], *id))?,
+        Step::Origins(ids) => ids
+            .iter()
+            .try_for_each(|id| on_topic_id(access, &[Describe], *id))?,
         Step::Mark((id, _), _) => on_topic_id(access, &[Read], *id)?,
         Step::Topic(source) => check_copy(access, source)?,
         Step::Adopt(link) => on_topic(access, REWINDING, &link.topic)?,
