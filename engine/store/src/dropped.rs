@@ -9,6 +9,7 @@
 //! disk has no room for a directory in quarantine.
 //!
 //! A log that has something in the journal is settled first, so that its directory has all its records.
+//! The journal is wiped afterwards, so that only this directory has them.
 //!
 //! A partition of a cluster may come back. Its marks are gone from the disk before its directory is:
 //! otherwise a new log in its place would lack what the former one had.
@@ -77,6 +78,17 @@ pub(crate) struct Dropped {
 impl Dropped {
     pub fn deadline_ns(&self) -> Option<u64> {
         self.again_at_ns
+    }
+
+    /// The dropped logs that have yet to leave the journal.
+    pub fn leaving_logs(&self) -> impl Iterator<Item = LogId> {
+        self.leaving.iter().map(|(log, _)| *log)
+    }
+
+    /// The paths that are still to be moved, written or removed.
+    pub fn directories(&self) -> impl Iterator<Item = &str> {
+        let dropping = self.dropping.values().map(|it| it.directory.as_str());
+        dropping.chain(self.moving.values().map(|it| it.path.as_str()))
     }
 }
 
@@ -235,6 +247,9 @@ impl Store {
             self.request_in_background(log, DiskOperation::Remove { path });
         }
         let mut state = self.logs.remove(log);
+        if state.journalled.has_had_entries() {
+            self.wipe_journal();
+        }
         self.count_producers(log);
         self.housekeeping.forget(log, &state);
         self.ledger.record(Mark::Dropped { key: state.key });

@@ -19,6 +19,7 @@
 //! | `entries` | which appends it takes |
 //! | `writing` | its writes |
 //! | `settling` | when they go into their segments, and when blocks are released |
+//! | `wiping` | how released blocks are overwritten, when their records have to be gone |
 //! | `owner` | which node and run it belongs to |
 //! | `image` | what a process that did not stop cleanly has left |
 //! | `targets` | which files that belongs in |
@@ -32,6 +33,7 @@ mod replay;
 mod ring;
 mod settling;
 mod targets;
+mod wiping;
 mod writing;
 
 use crate::config::StoreConfig;

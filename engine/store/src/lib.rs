@@ -30,6 +30,7 @@ mod invariants;
 pub mod journal;
 pub mod ledger;
 mod ledger_lag;
+mod leftovers;
 mod locate;
 pub mod log;
 pub mod log_file;

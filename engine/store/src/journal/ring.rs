@@ -11,6 +11,7 @@ use highwater_base::{CoreId, Now};
 
 use super::DIRECTORY;
 use super::image::{JournalError, at, list};
+use super::wiping::Wipe;
 use crate::StoreEvent;
 use crate::files::core_of;
 use crate::segment::blank_block;
@@ -19,7 +20,7 @@ use crate::tokens::{TokenKind, token};
 
 const BLOCK_BYTES: u64 = highwater_base::limits::BLOCK_BYTES as u64;
 /// Blocks that one request zeroes, and how many are zeroed at first.
-const ZERO_BLOCKS: u64 = 256;
+pub(super) const ZERO_BLOCKS: u64 = 256;
 const AHEAD_BLOCKS: u64 = 2 * ZERO_BLOCKS;
 /// After so many blocks the core counts as busy, and zeroes the rest of the lap at once. Otherwise its
 /// appends would meet zeros for a long time.
@@ -35,9 +36,13 @@ pub(super) fn path_of(core: CoreId) -> String {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    Absent { again_at_ns: u64 },
+    Absent {
+        again_at_ns: u64,
+    },
     Creating(FileId),
     Zeroing(FileId),
+    /// The places from the fence up to this one are being wiped.
+    Wiping(FileId, u64),
     Ready(FileId),
 }
 
@@ -48,7 +53,7 @@ pub(super) struct Ring {
     /// Its length; 0 where there is to be no journal.
     pub blocks: u64,
     /// Blocks from the front that may be written to.
-    zeroed: u64,
+    pub zeroed: u64,
     /// Zeroing has failed, so a write may change file metadata.
     pub lacks_zeros: bool,
     /// The host knows that the file could not be created.
@@ -57,6 +62,9 @@ pub(super) struct Ring {
     pub used: Range<u64>,
     /// A durable write of the journal or the ledger says that the blocks in front of this one are released.
     pub durably_released: u64,
+    /// The first place that is being wiped, or `u64::MAX`.
+    fence: u64,
+    pub wipe: Wipe,
 }
 
 impl Ring {
@@ -69,6 +77,8 @@ impl Ring {
             has_reported_absence: false,
             used: 0..0,
             durably_released: 0,
+            fence: u64::MAX,
+            wipe: Wipe::of_new_file(bytes / BLOCK_BYTES),
         }
     }
 
@@ -76,8 +86,13 @@ impl Ring {
     pub fn file(&self) -> Option<FileId> {
         match self.state {
             State::Absent { .. } | State::Creating(_) => None,
-            State::Zeroing(file) | State::Ready(file) => Some(file),
+            State::Zeroing(file) | State::Wiping(file, _) | State::Ready(file) => Some(file),
         }
+    }
+
+    /// The file, unless zeros are on their way into it.
+    pub fn free_file(&self) -> Option<FileId> {
+        self.file().filter(|file| self.state == State::Ready(*file))
     }
 
     /// The first block that there is no room for.
@@ -85,12 +100,16 @@ impl Ring {
     /// A block is reused only after its release is durable. Otherwise a torn write could destroy both the
     /// block and the record of its release, and startup would report the block as corrupt.
     pub fn limit(&self) -> u64 {
-        match self.zeroed < self.blocks {
+        let free_end = match self.zeroed < self.blocks {
             true => self.zeroed,
             false if mutant("S75") => self.used.end + self.blocks,
             false if mutant("J13") => self.used.start + self.blocks,
             false => self.durably_released + self.blocks,
+        };
+        if mutant("K39") {
+            return free_end;
         }
+        free_end.min(self.fence)
     }
 
     pub fn note_durable_release(&mut self, released: u64) {
@@ -111,7 +130,9 @@ impl Ring {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.used.is_empty() && matches!(self.state, State::Absent { .. } | State::Ready(_))
+        self.used.is_empty()
+            && !self.wipe.is_under_way()
+            && matches!(self.state, State::Absent { .. } | State::Ready(_))
     }
 
     fn to_zero(&self) -> u64 {
@@ -143,9 +164,34 @@ impl Store {
         } else {
             ring.blocks.min(written_bytes / BLOCK_BYTES)
         };
+        // A sparse copy may have blocks after the written front.
+        let is_rest_blank = boot.next_written(&path, written_bytes) == Ok(u64::MAX);
+        ring.wipe = Wipe::of_inherited_file(if is_rest_blank {
+            ring.zeroed
+        } else {
+            ring.blocks
+        });
+
         let file = self.files.attach(path, &mut self.outbox);
         self.begin_journal(file);
         Ok(())
+    }
+
+    /// Zeroes places within one lap, for a wipe.
+    pub(super) fn zero_places(&mut self, file: FileId, places: Range<u64>) {
+        let ring = &mut self.journal.ring;
+        assert!(
+            places.start >= ring.used.end,
+            "a wipe stays ahead of the writes"
+        );
+        (ring.state, ring.fence) = (State::Wiping(file, places.end), places.start);
+
+        let zero = DiskOperation::Zero {
+            file,
+            offset: places.start % ring.blocks * BLOCK_BYTES,
+            len: (places.end - places.start) * BLOCK_BYTES,
+        };
+        self.outbox.request(token(TokenKind::JournalFile, 0), zero);
     }
 
     fn begin_journal(&mut self, file: FileId) {
@@ -196,7 +242,11 @@ impl Store {
                     len: ring.to_zero() * BLOCK_BYTES,
                 }
             }
-            State::Absent { .. } | State::Creating(_) | State::Zeroing(_) | State::Ready(_) => {
+            State::Absent { .. }
+            | State::Creating(_)
+            | State::Zeroing(_)
+            | State::Wiping(..)
+            | State::Ready(_) => {
                 return;
             }
         };
@@ -228,7 +278,15 @@ impl Store {
                 ring.lacks_zeros |= result.is_err();
                 ring.state = State::Ready(file);
             }
+            (State::Wiping(file, end), _) => {
+                (ring.state, ring.fence) = (State::Ready(file), u64::MAX);
+                match result {
+                    Ok(_) => ring.wipe.advance(end),
+                    Err(_) => ring.wipe.abandon(),
+                }
+            }
             (State::Absent { .. } | State::Ready(_), _) => unreachable!("nothing was under way"),
         }
+        self.step_wipe();
     }
 }

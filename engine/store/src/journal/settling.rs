@@ -48,6 +48,11 @@ impl Journalled {
         self.end
     }
 
+    /// Whether this run has journalled anything of the log.
+    pub fn has_had_entries(&self) -> bool {
+        self.end_block > 0
+    }
+
     /// A write into the segment is issued: what comes behind it does not keep the blocks in front of it.
     pub fn note_segment_write(&mut self) {
         self.open_hold = None;
@@ -104,6 +109,11 @@ impl Settling {
 
     pub(super) fn logs(&self) -> usize {
         self.logs
+    }
+
+    /// The ledger has durably released the blocks before this one.
+    pub(super) fn confirmed(&self) -> u64 {
+        self.confirmed
     }
 
     pub(super) fn figures(&self) -> JournalFigures {
@@ -292,6 +302,7 @@ impl Store {
         if let Some((_, released)) = settling.confirming.take_if(|it| it.0 <= flush) {
             settling.confirmed = released;
             self.journal.ring.note_durable_release(released);
+            self.step_wipe();
         }
     }
 }

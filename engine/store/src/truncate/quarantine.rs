@@ -156,6 +156,13 @@ impl Quarantine {
         has_work.then_some(0).or(look_at_ns)
     }
 
+    /// The topics of the copies that are not on disk yet.
+    pub fn unwritten_topics(&self) -> impl Iterator<Item = TopicId> {
+        let under_way = self.requests.values().map(|(copy, _)| copy);
+        let copies = self.queued.iter().chain(under_way);
+        copies.map(|copy| copy.header.topic_id)
+    }
+
     fn reserve_memory(&mut self, copy: &SegmentCopy) -> bool {
         let fits = self.memory_bytes + copy.file_bytes() <= MEMORY_BYTES_MAX;
         self.memory_bytes += copy.file_bytes() * u64::from(fits);

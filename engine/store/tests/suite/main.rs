@@ -19,6 +19,7 @@ mod interrupted;
 mod journal;
 mod journal_beginnings;
 mod journal_files;
+mod journal_wiping;
 mod ledger;
 mod lending;
 mod log;
