@@ -25,5 +25,6 @@ pub mod host;
 pub mod lineage;
 pub mod object;
 pub mod owner;
+pub mod purge;
 
 pub use bucket::{Bucket, TierError};

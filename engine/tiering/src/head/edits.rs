@@ -72,6 +72,10 @@ pub enum Edit {
     Purge {
         requested_ms: Timestamp,
     },
+    /// The same for all drops, after a backup has been replaced for that request.
+    PurgeAll {
+        requested_ms: Timestamp,
+    },
     /// A sweep has found these objects, which no head names.
     Orphans(Vec<Name>),
     /// The objects of this page of garbage are deleted.
@@ -192,23 +196,13 @@ impl Editor<'_> {
                         .extend(history.expire(|it| it.due_ms <= now_ms));
                 }
             }
-            Edit::Purge { requested_ms } => self.purge(requested_ms).await?,
-            Edit::Orphans(names) => {
-                // They may be all that is left of a head that was lost.
-                let objects = names.into_iter().map(|name| Extent {
-                    name,
-                    len: 1,
-                    level: FOOTER,
-                    to: 1,
-                    ..Extent::default()
-                });
-                let keep_ms = if mutant("O23") {
-                    0
-                } else {
-                    self.writer.keep_ms
-                };
-                self.discard(objects.collect(), keep_ms).await?;
+            Edit::Purge { requested_ms } => {
+                // A deletion just before the request reaches the head a little later.
+                let until_ms = requested_ms.saturating_add(self.writer.grace_ms);
+                self.purge(requested_ms, until_ms).await?;
             }
+            Edit::PurgeAll { requested_ms } => self.purge(requested_ms, Timestamp::MAX).await?,
+            Edit::Orphans(names) => self.discard_orphans(names).await?,
             Edit::Forget(name) => head.garbage.retain(|it| it.page.name != name),
             Edit::Restart { complete_at } => {
                 let former = std::mem::take(&mut head.span);
@@ -276,13 +270,32 @@ impl Editor<'_> {
         Ok(())
     }
 
-    async fn purge(&mut self, requested_ms: Timestamp) -> Result<(), TierError> {
+    /// They may be all that is left of a head that was lost, so they stay as long as dropped records.
+    async fn discard_orphans(&mut self, names: Vec<Name>) -> Result<(), TierError> {
+        let objects = names.into_iter().map(|name| Extent {
+            name,
+            len: 1,
+            level: FOOTER,
+            to: 1,
+            ..Extent::default()
+        });
+        let keep_ms = if mutant("O23") {
+            0
+        } else {
+            self.writer.keep_ms
+        };
+        self.discard(objects.collect(), keep_ms).await
+    }
+
+    async fn purge(
+        &mut self,
+        requested_ms: Timestamp,
+        until_ms: Timestamp,
+    ) -> Result<(), TierError> {
         let Some(history) = &mut self.head.history else {
             return Ok(());
         };
         history.purged_ms = requested_ms;
-        // A deletion just before the request reaches the head a little later.
-        let until_ms = requested_ms.saturating_add(self.writer.grace_ms);
         let purged = history.expire(|it| it.first_ms <= until_ms);
 
         self.head.cut = None;

@@ -13,6 +13,7 @@ mod cleaning;
 mod comparing;
 mod failing;
 mod opening;
+mod purging;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -131,6 +132,7 @@ pub(super) struct Leader {
     sweep_ns: u64,
     /// The next sweep follows a takeover, so a write may land after it.
     sweeps_twice: bool,
+    purge: purging::Purge,
 }
 
 impl Leader {
@@ -168,6 +170,7 @@ impl Leader {
             clean_ns: 0,
             sweep_ns: u64::MAX,
             sweeps_twice: false,
+            purge: purging::Purge::default(),
         }
     }
 
@@ -189,6 +192,9 @@ impl Leader {
         if self.stage == Stage::Closed && obstacles(former) != obstacles(settings) {
             // A stranded log may be able to resume now, or a new one to begin.
             self.retry_ns = 0;
+        }
+        if former.purged_ms != settings.purged_ms {
+            self.clean_ns = 0;
         }
         if has_new_order {
             // The operator may have accepted a bucket that is older than the known head.
@@ -237,6 +243,7 @@ impl Leader {
             behind_since_ns: self.behind_since_ns,
             failures: self.failures,
             sweep_ns: self.sweep_ns,
+            purge: self.purge.after_failure(),
             ..Leader::new(session, self.settings)
         };
     }
@@ -260,6 +267,7 @@ impl Leader {
         self.claim_due_ns =
             awaits_claim.then(|| self.claim_due_ns.unwrap_or(cx.now.plus_ms(CLAIM_MS)));
 
+        self.accept_empty_backup(cx);
         let log = self.session.log;
         let end = self.uploadable_end(cx.store);
         let is_behind = self.settings.copies && self.pending_from(cx.store).0 < end;
@@ -350,7 +358,7 @@ impl Leader {
         };
         match self.settings.role {
             Role::History { .. } | Role::Attached { .. } => false,
-            Role::Compacted => has_room && is_large(),
+            Role::Compacted => has_room && is_large() || self.restarts_for_purge(cx),
             Role::Rewritten => is_large() || self.drafted < cx.store.log_start(log).0,
         }
     }
@@ -373,7 +381,8 @@ impl Leader {
             let end = self.transactional_end.min(last.to);
             edits.push(Edit::Note(Note::Transactional { end }));
         }
-        let is_due = cx.now.reached(self.trim_ns);
+        let purge = self.purge_edits();
+        let is_due = cx.now.reached(self.trim_ns) || !purge.is_empty();
         let soon_ms = cx.now.wall_ms + cx.config.interval_ms as i64;
         if is_due
             && head
@@ -391,21 +400,15 @@ impl Leader {
             if head.drops().iter().any(|it| it.due_ms <= cx.now.wall_ms) {
                 edits.push(Edit::Expire);
             }
-            let requested_ms = self.settings.purged_ms;
-            if head
-                .history
-                .as_ref()
-                .is_some_and(|it| it.purged_ms < requested_ms)
-            {
-                edits.push(Edit::Purge { requested_ms });
-            }
-            if !self.orphans.is_empty() && head.garbage.len() < GARBAGE_MAX {
+            if purge.is_empty() && !self.orphans.is_empty() && head.garbage.len() < GARBAGE_MAX {
                 edits.push(Edit::Orphans(self.orphans.clone()));
             }
         }
+        edits.extend(purge);
         // A backup is replaced once per flush at most, so the head keeps the one of the last checkpoint.
         let is_flush_due = self.drafted < self.flush_to || cx.now.reached(self.flush_ns);
-        if is_flush_due && self.uploads.is_empty() && self.needs_restart(cx) {
+        let may_restart = is_flush_due || self.has_backup_to_purge();
+        if may_restart && self.uploads.is_empty() && self.needs_restart(cx) {
             edits.push(Edit::Restart {
                 complete_at: self.uploadable_end(cx.store),
             });
@@ -456,13 +459,15 @@ impl Leader {
                 | Edit::Note(_)
                 | Edit::Uncut(_)
                 | Edit::Skip(_)
-                | Edit::Purge { .. } => {}
+                | Edit::Purge { .. }
+                | Edit::PurgeAll { .. } => {}
                 Edit::Orphans(_) => self.orphans.clear(),
                 Edit::Trim(_) | Edit::Expire | Edit::Forget(_) => {
                     self.trim_ns = cx.now.plus_ms(cx.config.interval_ms / 10)
                 }
                 // A draft that is under way must not follow.
                 Edit::Restart { .. } => {
+                    self.purge.begin_backup(self.settings.purged_ms);
                     (self.stage, self.session.number, self.is_cleaning) =
                         (Stage::Opening, cx.prng.next_u64(), false)
                 }
@@ -492,6 +497,7 @@ impl Leader {
             Err(_) if mutant("O08") && self.stage == Stage::Open => return,
             Err(error) => return self.fail(cx, &error),
         };
+        self.purge.note_commit();
         let end = head.body.span.end;
         self.deleted
             .retain(|name| head.body.garbage.iter().any(|it| it.page.name == *name));

@@ -30,7 +30,9 @@ impl Leader {
         self.stage == Stage::Open
             && !self.is_cleaning
             && now.reached(self.clean_ns)
-            && (now.reached(self.sweep_ns) || self.due_garbage(now).is_some())
+            && (now.reached(self.sweep_ns)
+                || self.wants_purge_sweep()
+                || self.due_garbage(now).is_some())
     }
 
     /// The deletion or the sweep that is due.
@@ -39,6 +41,9 @@ impl Leader {
         let (session, prefix, page) =
             (self.session, self.settings.prefix, self.due_garbage(cx.now));
         self.is_cleaning = true;
+        if page.is_none() && self.wants_purge_sweep() {
+            self.purge.begin_sweep(self.settings.purged_ms);
+        }
         Some(job(async move |bucket| {
             let result = match page {
                 Some(page) => garbage::delete_page(bucket, prefix, page)
@@ -61,8 +66,13 @@ impl Leader {
         result: Result<Vec<Name>, TierError>,
     ) {
         self.is_cleaning = false;
+        if page.is_none() {
+            self.purge.end_sweep();
+        }
         match (result, page) {
             (Ok(_), Some(page)) => self.deleted.push(page),
+            // The sweep of a purge leaves the schedule of the others as it is.
+            (Ok(orphans), None) if !cx.now.reached(self.sweep_ns) => self.orphans = orphans,
             (Ok(orphans), None) => {
                 self.orphans = orphans;
                 self.sweep_ns = match std::mem::take(&mut self.sweeps_twice) {
