@@ -67,7 +67,7 @@ RELEASING = """
 ADMINISTRATIVE = """
     AcceptBucketLoss AlterClientQuotas AlterConfigs AlterPartitionReassignments AlterReplicaLogDirs
     AlterUserScramCredentials AttachTopic ClaimBucket CreateAcls CreatePartitions CreateTopics
-    ElectLeaders IncrementalAlterConfigs PurgeBucket UnregisterBroker UpdateFeatures
+    ElectLeaders EraseCopies IncrementalAlterConfigs PurgeBucket UnregisterBroker UpdateFeatures
 """.split()
 
 # These come before there is a user. tests/security exhausts the places of pending logins.

@@ -27,7 +27,7 @@ TOPIC_CHANGES = {"CreatePartitions", "CreateTopics", "DeleteTopics", "Incrementa
 # These change the cluster, need a bucket, or deliver the records of a queue.
 WITHOUT_ROW = {
     "AcceptBucketLoss", "AttachTopic", "ClaimBucket", "PurgeBucket", "UnregisterBroker",
-    "UpdateFeatures",
+    "EraseCopies", "UpdateFeatures",
     "InspectBucket", "InspectRestore", "ListArchivedTopics", "ShareAcknowledge", "ShareFetch",
 }
 

@@ -29,7 +29,7 @@ pub enum Command {
     /// Let a topic go on although the bucket is down or has other records.
     #[command(after_help = discard::ACCEPT_HELP)]
     AcceptLoss(discard::AcceptArguments),
-    /// Erase deleted records from the bucket now. They can no longer be restored.
+    /// Erase deleted records from the bucket and the nodes now. They can no longer be restored.
     #[command(after_help = discard::PURGE_HELP)]
     Purge(discard::PurgeArguments),
 }

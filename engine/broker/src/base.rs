@@ -8,6 +8,7 @@ pub mod cluster_view;
 pub mod connection;
 pub mod connections;
 pub mod envelope;
+pub mod erasure;
 pub mod fetch;
 pub mod identity;
 pub mod import;

@@ -22,8 +22,8 @@ mod test_shard;
 mod testing;
 
 pub use self::base::{
-    batch_check, client_state, envelope, identity, memory_budget, message, partition_table,
-    quarantine,
+    batch_check, client_state, envelope, erasure, identity, memory_budget, message,
+    partition_table, quarantine,
 };
 pub use self::owners::{cluster, metadata, replicas};
 pub use self::shard::boot;

@@ -4,6 +4,7 @@ pub mod balancing;
 pub mod checkpoints;
 pub mod cluster;
 pub mod counters;
+pub mod erasure;
 pub mod leader_calls;
 pub mod logins;
 pub mod metadata;

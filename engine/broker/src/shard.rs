@@ -40,6 +40,7 @@ use crate::core::audit::AuditState;
 use crate::owners::checkpoints::Checkpoints;
 use crate::owners::cluster::Member;
 use crate::owners::counters::CounterReport;
+use crate::owners::erasure::Erasures;
 use crate::owners::logins::{Login, Logins};
 use crate::owners::metadata::Metadata;
 use crate::owners::metadata::controller::NodeMetadata;
@@ -90,6 +91,7 @@ pub(crate) struct Owners {
     pub inbox: Inbox,
     pub bucket: BucketHost,
     pub checkpoints: Checkpoints,
+    pub erasures: Erasures,
 }
 
 /// What recovery hands to a new shard.
@@ -171,6 +173,7 @@ impl Shard {
                 inbox: Inbox::default(),
                 bucket: BucketHost::default(),
                 checkpoints: Checkpoints::default(),
+                erasures: Erasures::default(),
                 logins,
                 member: member.unwrap_or_default(),
             },

@@ -59,6 +59,7 @@ impl TestShard {
             image: Image::new(1, node.topic_defaults().expect("the defaults are valid")),
             node: NodeIdentity {
                 bucket: None,
+                directory: None,
                 client_state: Default::default(),
                 store_totals: Default::default(),
                 log_levels: Default::default(),

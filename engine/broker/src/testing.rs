@@ -122,6 +122,7 @@ impl TestNode {
         let config = NodeConfig::load(None, [], &[]).expect("the defaults are valid");
         let node = NodeIdentity {
             bucket: None,
+            directory: None,
             client_state: Default::default(),
             store_totals: Default::default(),
             log_levels: Default::default(),

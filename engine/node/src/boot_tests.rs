@@ -44,6 +44,7 @@ impl TestDirectory {
         let config = NodeConfig::load(None, [], &set).expect("valid");
         let identity = NodeIdentity {
             bucket: None,
+            directory: None,
             client_state: Default::default(),
             store_totals: Default::default(),
             log_levels: Default::default(),

@@ -308,6 +308,7 @@ impl Node {
         let facts = BootFacts {
             identity: NodeIdentity {
                 bucket: Some(jobs),
+                directory: None,
                 client_state: Default::default(),
                 store_totals: Default::default(),
                 log_levels: Default::default(),
@@ -329,11 +330,7 @@ impl Node {
                 let (first, second) = (prng.next_u64(), prng.next_u64());
                 [first, second, Prng::new(second).next_u64()]
             },
-            metadata_records_max: if self.has_usual_slices {
-                METADATA_RECORDS_MAX
-            } else {
-                [3, METADATA_RECORDS_MAX][self.machine % 2]
-            },
+            metadata_records_max: self.metadata_records_max(),
             cluster: self.cluster_start(disk, &mut superblock)?,
         };
         let records = RefCell::new(LoggedMetadata::default());
@@ -351,6 +348,14 @@ impl Node {
         superblock.mark_serving(disk, run, cores as u16)?;
         forget_former_process(disk, cores)?;
         Ok(shards)
+    }
+
+    fn metadata_records_max(&self) -> u64 {
+        if self.has_usual_slices {
+            METADATA_RECORDS_MAX
+        } else {
+            [3, METADATA_RECORDS_MAX][self.machine % 2]
+        }
     }
 
     fn cluster_start(

@@ -294,6 +294,7 @@ fn new_shard(
         core: CoreId(core as u16),
         node: NodeIdentity {
             bucket: None,
+            directory: None,
             client_state: Default::default(),
             store_totals: Default::default(),
             log_levels: Default::default(),

@@ -74,6 +74,7 @@ fn start(
     let facts = BootFacts {
         identity: NodeIdentity {
             bucket: None,
+            directory: None,
             client_state: Default::default(),
             store_totals: Default::default(),
             log_levels: Default::default(),

@@ -5,15 +5,19 @@ use highwater_client::calls::{AcceptBucketLoss, PurgeBucket, TierState};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
-use super::change;
+use super::{POLL, WAIT_MS, change};
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::confirmation::Confirmation;
+use crate::confirmation::{Confirmation, some_of};
+use crate::erasure::{FoundCopy, Nodes, Place, count_of, set_aside};
 use crate::output::{counted, line, print_either};
-use crate::topic::tiers;
+use crate::topic::{compaction, tiers};
 
 pub const PURGE_HELP: &str = "\
-Records that a topic still serves are never purged, and an object stays while it has one of them.
+It also removes the copies on the nodes: in journals, in quarantine, and segments with only deleted records.
+The backup of a compacted topic is uploaded anew, without the values that compaction has removed. Records
+that a topic still serves are never purged, and an object or a segment stays while it has one of them. To
+erase single keys, use `highwater topic erase`.
 
 Examples:
   highwater tier purge orders --dry-run
@@ -32,7 +36,7 @@ pub struct PurgeArguments {
     /// Purge what retention, deletions and turning tiered storage off have dropped from this topic.
     #[arg(required_unless_present = "deleted")]
     topic: Option<String>,
-    /// Purge all deleted topics instead.
+    /// Purge all deleted topics that were tiered instead.
     #[arg(long, conflicts_with = "topic")]
     deleted: bool,
     #[command(flatten)]
@@ -95,14 +99,22 @@ pub(super) async fn purge(arguments: &PurgeArguments) -> Result<(), CommandError
     };
     change(&client, &call(true)).await?;
 
-    let (records, action) = match &arguments.topic {
+    // Copies that may be the last ones of a live topic's records are not what the topic has dropped.
+    let mut nodes = Nodes::new(arguments.topic.clone());
+    let mut copies = set_aside(&nodes.round(&client).await?);
+    copies.retain(|copy| !copy.may_be_last);
+
+    let (records, mut action) = match &arguments.topic {
         Some(topic) => {
             let records = count(&client, topic, |state| state.restorable_records).await;
-            let action = format!(
+            let mut action = format!(
                 "erase for good {} that topic {topic} has dropped, and any from before its tiered storage \
                  was turned off",
                 amount(records)
             );
+            if !compaction::states(&client, topic).await.is_empty() {
+                action += ", and the values that compaction has removed";
+            }
             (records, action)
         }
         None => (
@@ -110,11 +122,41 @@ pub(super) async fn purge(arguments: &PurgeArguments) -> Result<(), CommandError
             "erase for good all records of all deleted topics in the bucket".to_owned(),
         ),
     };
-    let is_done = arguments.confirmation.allows(&action)?;
-    if is_done {
-        change(&client, &call(false)).await?;
+    if !copies.is_empty() {
+        action += &format!(", and {} in the nodes' quarantine", count_of(&copies));
     }
-    report(&arguments.common, is_done, records, &action)
+
+    let is_done = arguments.confirmation.allows(&action)?;
+    if !is_done {
+        return report(&arguments.common, is_done, records, &action);
+    }
+    change(&client, &call(false)).await?;
+    report(&arguments.common, is_done, records, &action)?;
+    purge_nodes(&client, nodes).await
+}
+
+/// Waits until the nodes have removed their copies.
+async fn purge_nodes(client: &Client, mut nodes: Nodes) -> Result<(), CommandError> {
+    nodes.request.validate_only = false;
+    let deadline_ns = client.now().plus_ms(WAIT_MS);
+    loop {
+        let left = nodes.round(client).await?;
+        if left.is_empty() {
+            return Ok(());
+        }
+
+        // Waiting removes neither a last copy nor the files of a node that is down.
+        let is_final = |copy: &FoundCopy| copy.may_be_last || copy.place == Place::Node;
+        if left.iter().all(is_final) || client.now().reached(deadline_ns) {
+            let names: Vec<String> = left.iter().map(FoundCopy::text).collect();
+            return Err(CommandError::Failed(format!(
+                "the bucket is being purged, but nodes may still have the records ({}). Repeat the command \
+                 when all nodes are up; `highwater log quarantine purge` removes what stays in quarantine",
+                some_of(&names)
+            )));
+        }
+        tokio::time::sleep(POLL).await;
+    }
 }
 
 pub(super) async fn accept_loss(arguments: &AcceptArguments) -> Result<(), CommandError> {

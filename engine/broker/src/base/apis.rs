@@ -137,6 +137,9 @@ macro_rules! with_apis {
             reads [Topics, Records, Groups, Transactions] changes [Transactions]
             needs [Write TransactionalId] response Small
         }
+        EraseCopies: erase_copies::handle {
+            reads [Topics] changes [] needs [Alter Cluster]
+        }
         Fetch: fetch::handle {
             reads [Topics, Records] changes [] needs [Read Topic]
         }

@@ -30,6 +30,8 @@ pub struct NodeIdentity {
     pub security: Arc<NodeSecurity>,
     /// `None` without any bucket.
     pub bucket: Option<Arc<dyn highwater_tiering::host::Runner>>,
+    /// `None` where no thread can make blocking calls, as in a simulation.
+    pub directory: Option<Arc<dyn crate::base::erasure::DirectoryRunner>>,
     /// How much state of clients all cores hold.
     pub client_state: crate::base::client_state::Totals,
     pub store_totals: StoreTotals,

@@ -80,6 +80,8 @@ pub enum Message {
         NodeId,
         Box<highwater_tiering::checkpointer::messages::Envelope>,
     ),
+    /// Between the cores that serve an erasure, and from the directory thread.
+    Erasure(Box<crate::base::erasure::ErasureMail>),
     /// From this same core: the first job of [`crate::base::jobs::Jobs`] may run a slice.
     Slice,
     /// From this same core: what partitions or coordinators have returned for a long response.

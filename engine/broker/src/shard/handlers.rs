@@ -35,6 +35,7 @@ mod describe_topic_partitions;
 mod describe_transactions;
 mod elect_leaders;
 mod end_txn;
+mod erase_copies;
 mod fetch;
 mod find_coordinator;
 mod group_descriptions;

@@ -209,6 +209,7 @@ macro_rules! for_each_api {
             accept_bucket_loss AcceptBucketLossRequest AcceptBucketLossResponse,
             attach_topic AttachTopicRequest AttachTopicResponse,
             describe_health DescribeHealthRequest DescribeHealthResponse,
+            erase_copies EraseCopiesRequest EraseCopiesResponse,
             inspect_bucket InspectBucketRequest InspectBucketResponse,
             inspect_restore InspectRestoreRequest InspectRestoreResponse,
             preview_deletion PreviewDeletionRequest PreviewDeletionResponse,

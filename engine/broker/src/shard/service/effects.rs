@@ -137,6 +137,10 @@ pub(super) fn handle_metadata(owners: &mut Owners, cx: &mut Context<'_>, applied
     if let image::Effect::Cluster(_, Some(Change::Registered(_))) = applied.effect {
         owners.routing.registered(cx.now);
     }
+    // Any core's journal may have records of the topic, from an earlier run or a replica that has moved.
+    if let image::Effect::Drop { .. } = applied.effect {
+        cx.core.store.wipe_journal();
+    }
     owners
         .replicas
         .apply_or_defer(cx, applied, &mut owners.metadata.backlog);

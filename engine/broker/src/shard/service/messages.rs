@@ -8,6 +8,7 @@ use highwater_port::Outbox;
 use highwater_tiering::checkpointer::messages::Envelope;
 use highwater_tiering::host::{Done, Input};
 
+use crate::base::erasure::ErasureMail;
 use crate::base::message::Message;
 use crate::base::request::Request;
 use crate::owners::leader_calls;
@@ -68,6 +69,7 @@ impl Shard {
             Message::Charges(report) => policies.quotas.learn_charges(now, &report),
             Message::Checkpoint(node, envelope) => self.step_checkpoint(now, node, *envelope, out),
             Message::Bucket(done) => self.step_tiers(now, Input::Done(done), out),
+            Message::Erasure(mail) => self.step_erasure(now, from, *mail, out),
             Message::Ops(_) | Message::Adopt(_) | Message::Console(_) => {
                 unreachable!("it comes from the operations thread, or with a connection")
             }
@@ -106,6 +108,17 @@ impl Shard {
     fn change_after(&mut self, now: Now, change: (Request, Change), out: &mut Outbox<Message>) {
         let (owners, mut cx) = self.split(now, out);
         owners.metadata.changes.request_after(&mut cx, change);
+    }
+
+    fn step_erasure(
+        &mut self,
+        now: Now,
+        from: CoreId,
+        mail: ErasureMail,
+        out: &mut Outbox<Message>,
+    ) {
+        let (owners, mut cx) = self.split(now, out);
+        owners.erasures.receive(&mut cx, from, mail);
     }
 
     fn step_checkpoint(

@@ -37,6 +37,7 @@ pub(super) fn of_message(message: &Message, jobs: &Jobs) -> Work {
         | Message::ChangeFor(..)
         | Message::ChangeAfter(_)
         | Message::Offline(_)
+        | Message::Erasure(_)
         | Message::Adopt(_)
         | Message::Counters(_)
         | Message::Verified(_)

@@ -1,0 +1,182 @@
+//! EraseCopies (private): this node removes its copies of erased records and reports those that are left,
+//! or checks that the bucket has followed a purge.
+//!
+//! The request only hurries what would happen anyway to the logs, so wrong offsets delete no record.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use highwater_base::{ErrorCode, Offset, PartitionIndex, TopicId};
+use highwater_meta::Topic;
+use highwater_meta::config::topic::keys;
+use highwater_meta::controller::floor::violation;
+use highwater_meta::image::is_internal;
+use highwater_tiering::format::Prefix;
+use highwater_tiering::purge;
+use highwater_wire::erase_copies::{EraseCopiesRequest, EraseCopiesResponse};
+
+use super::{Context, Handled, Owners, check_entries};
+use crate::base::erasure::{Extent, FoundCopy, Order, Place, Subject};
+use crate::base::request::Arrived;
+use crate::core::Core;
+use crate::owners::erasure::{encode, has_retired_objects, reject};
+use crate::owners::metadata::screening::check_operator;
+
+/// The partitions whose objects one request lists.
+const BUCKET_PARTITIONS_MAX: usize = 16;
+
+type Rejection = (ErrorCode, String);
+
+pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
+    let request = arrived.decode(EraseCopiesRequest::parse)?;
+    check_entries([request.partitions.len(), request.deleted_topics.len()])?;
+
+    let permitted = check_operator(cx.core.access(&arrived.request), "files by an erasure");
+    let topic = permitted
+        .map_err(|error| (error.code, error.message))
+        .and_then(|_| {
+            request
+                .topic
+                .map(|name| erasable(cx.core, name))
+                .transpose()
+        });
+    let topic = match topic {
+        Ok(topic) => topic,
+        Err((code, message)) => {
+            reject(cx, &arrived.request, code, &message);
+            return Ok(());
+        }
+    };
+
+    let subject = match topic {
+        Some(topic) if request.checks_bucket => {
+            check_bucket(cx, owners, arrived, &topic, &request);
+            return Ok(());
+        }
+        Some(topic) => subject_of(cx.core, &topic, &request),
+        None => Subject::Deleted(deleted_topics(cx.core, &request)),
+    };
+
+    // A time in the future is that of a former process.
+    let now_ns = cx.now.monotonic_ns;
+    let since_ns = u64::try_from(request.since_ns).map_or(now_ns, |ns| ns.min(now_ns));
+    let order = Order {
+        subject,
+        executes: !request.validate_only,
+        accepts_loss: request.accepts_loss,
+        journal_since_ns: (request.wipes_journal && !request.validate_only).then_some(since_ns),
+        began_ms: cx.now.wall_ms,
+    };
+    owners.erasures.begin(cx, arrived.request, order);
+    Ok(())
+}
+
+fn erasable(core: &Core, name: &str) -> Result<Topic, Rejection> {
+    let Some(topic) = core.image.topic_by_name(name) else {
+        let message = format!("there is no topic {name:?}");
+        return Err((ErrorCode::UnknownTopicOrPartition, message));
+    };
+    if is_internal(name) {
+        let message = format!("topic {name} is internal, and its records cannot be erased");
+        return Err((ErrorCode::PolicyViolation, message));
+    }
+    if topic.config.floor_ms > 0 {
+        let problem = "which forbids an erasure";
+        let message = violation(name, topic.config.floor_ms, problem);
+        return Err((ErrorCode::PolicyViolation, message));
+    }
+    Ok(topic.clone())
+}
+
+fn subject_of(core: &Core, topic: &Topic, request: &EraseCopiesRequest<'_>) -> Subject {
+    let extents = request.partitions.iter().filter_map(|row| {
+        let extent = Extent {
+            superseded_below: Offset(row.superseded_below),
+            log_start: Offset(row.log_start),
+            log_end: Offset(row.log_end),
+        };
+        Some((u32::try_from(row.partition_index).ok()?, extent))
+    });
+
+    let cluster = &core.image.cluster;
+    let had_unclean_election = cluster.had_unclean_election()
+        && cluster
+            .partitions_from((topic.id, PartitionIndex(0)))
+            .take_while(|((id, _), _)| *id == topic.id)
+            .any(|(_, assignment)| assignment.unclean_epoch.is_some());
+    Subject::Topic {
+        name: Arc::clone(&topic.name),
+        id: topic.id,
+        extents: extents.collect(),
+        had_unclean_election,
+    }
+}
+
+/// The topics that this node knows as deleted from the bucket, and those that other nodes have reported.
+fn deleted_topics(core: &Core, request: &EraseCopiesRequest<'_>) -> BTreeSet<TopicId> {
+    let retired = core.image.tiers.retired.values().filter(|it| it.is_deleted);
+    retired
+        .map(|it| TopicId(it.topic_id))
+        // An operator may have put the topic back from quarantine.
+        .filter(|id| core.image.topic(*id).is_none())
+        .chain(request.deleted_topics.iter().map(|row| row.topic_id))
+        .collect()
+}
+
+fn check_bucket(
+    cx: &mut Context<'_>,
+    owners: &mut Owners,
+    arrived: &Arrived<'_>,
+    topic: &Topic,
+    request: &EraseCopiesRequest<'_>,
+) {
+    if request.partitions.len() > BUCKET_PARTITIONS_MAX {
+        let count = request.partitions.len();
+        let message =
+            format!("it names {count} partitions; check {BUCKET_PARTITIONS_MAX} at a time");
+        return reject(cx, &arrived.request, ErrorCode::InvalidRequest, &message);
+    }
+
+    let mut copies = Vec::new();
+    if has_retired_objects(cx.core, topic.id) {
+        let detail = "the objects from before tiered storage was turned off are not deleted yet";
+        copies.push(FoundCopy::new(Place::Bucket, None, detail));
+    }
+    if topic.config.is_tiered && topic.config.get(keys::REMOTE_LOG_COPY_DISABLE) {
+        let detail = "remote.log.copy.disable keeps the backup from being replaced";
+        copies.push(FoundCopy::new(Place::Bucket, None, detail));
+    }
+
+    let tiers = &cx.core.image.tiers;
+    let order_ms = tiers
+        .archive
+        .orders(topic.id)
+        .purged_ms
+        .max(request.purged_ms);
+    let prefixes = request.partitions.iter().filter_map(|row| {
+        Some(Prefix {
+            topic: topic.id,
+            number: *tiers.live.get(&topic.id)?,
+            partition: u32::try_from(row.partition_index).ok()?,
+        })
+    });
+    let prefixes: Vec<Prefix> = prefixes.collect();
+
+    let version = arrived.request.version;
+    let requests = &mut owners.bucket.requests;
+    requests.start(cx, arrived.request, async move |bucket, bytes| {
+        for prefix in prefixes {
+            let detail = match purge::check(bucket, prefix, order_ms).await {
+                Ok(None) => continue,
+                Ok(Some(unpurged)) => unpurged.to_string(),
+                Err(error) => error.to_string(),
+            };
+            copies.push(FoundCopy::new(
+                Place::Bucket,
+                Some(prefix.partition),
+                detail,
+            ));
+        }
+        encode(EraseCopiesResponse::default(), &copies, version, bytes)
+    });
+}
