@@ -267,6 +267,9 @@ def test_the_way_back_needs_the_right_to_delete(args: Namespace, path: Path) -> 
         add_operator(site)
         site.admin("topic", "create", "shop.orders", "-p1")
         Mirror(west, east).create("--credentials", site.properties.name).run("failover", "--yes")
+        said = as_operator(site, *create(west, "--yes"), code=1)
+        assert "you need Describe on the topic __consumer_offsets" in said, said
+        site.allow("operator", "describe", "--topic=__consumer_offsets")
         assert "Delete on the topic" in as_operator(site, *create(west, "--yes"), code=1)
         site.admin("produce", "shop.orders", "-mdiverged")
 

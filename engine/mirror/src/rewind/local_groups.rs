@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
 use highwater_client::calls::{FetchMetadata, Target};
 use highwater_client::driver::Runtime;
@@ -10,9 +11,9 @@ use highwater_meta::mirror::Link;
 
 use super::Rewind;
 use crate::MirrorError;
-use crate::bulk::groups::{self, Group, Offsets, Standing, TopicFilter};
+use crate::bulk::groups::{self, Group, OFFSETS_TOPIC, Offsets, Standing, TopicFilter};
 use crate::bulk::take;
-use crate::sites::Sites;
+use crate::sites::{Sites, topics_of};
 use crate::topics::Selection;
 
 fn check_idle(group: &Group, topic: &str) -> Result<(), MirrorError> {
@@ -32,6 +33,16 @@ impl<R: Runtime> Sites<R> {
         &self,
         is_wanted: TopicFilter<'_>,
     ) -> Result<Vec<(Group, Standing)>, MirrorError> {
+        // Only the leaders of that topic show whether a list of groups is complete.
+        let probed = topics_of(&self.local, Some(vec![OFFSETS_TOPIC.into()])).await?;
+        let denied = ErrorCode::TopicAuthorizationFailed.code();
+        if probed.values().any(|topic| topic.error_code == denied) {
+            return Err(MirrorError::Other(format!(
+                "you need Describe on the topic {OFFSETS_TOPIC}, or this command could overlook a group \
+                 whose coordinator is down or moving"
+            )));
+        }
+
         let (all, errors) = groups::list_all(&self.local).await;
         if let Some(error) = errors.into_iter().next() {
             return Err(error.into());
