@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use highwater_base::{ErrorCode, TopicId};
-use highwater_meta::change::{Change, ChangeOutcome, Changed, NewTopic, RestoreStep};
+use highwater_meta::change::{Change, ChangeError, ChangeOutcome, Changed, NewTopic};
 use highwater_meta::config::topic::KEYS;
 use highwater_security::acl::{Operation, ResourceType};
 use highwater_wire::Array;
@@ -26,9 +26,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         return Ok(());
     }
     if let Some(step) = decoded.restore.filter(|it| !it.is_empty()) {
-        // A step that cannot be decoded is rejected like a corrupt batch.
-        let step = serde_json::from_slice(step).unwrap_or(RestoreStep::Records(Vec::new()));
-        owners.request_change(cx, arrived, encode_restore, Change::Restore(step));
+        handle_restore(cx, owners, arrived, step);
         return Ok(());
     }
     check_entries(decoded.topics.iter().map(|topic| {
@@ -162,18 +160,48 @@ fn without_settings(name: &str, topic_id: TopicId) -> CreatableTopicResult<'_> {
     }
 }
 
+fn handle_restore(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>, step: &[u8]) {
+    // The parser's own message may quote the step, which can have credentials.
+    let problem = match serde_json::from_slice(step) {
+        Ok(step) => {
+            return owners.request_change(cx, arrived, encode_restore, Change::Restore(step));
+        }
+        Err(error) => format!(
+            "the step of the restore cannot be decoded at column {}; use the `highwater` command of this \
+             node's release",
+            error.column()
+        ),
+    };
+    let result = Err(ChangeError::new(ErrorCode::InvalidRequest, problem));
+    cx.core.respond(&arrived.request, cx.out, |_, bytes| {
+        encode_step(&result, arrived.request.version, bytes)
+    });
+}
+
 fn encode_restore(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
+    let missing = Err(ChangeError::new(
+        ErrorCode::UnknownServerError,
+        "the controller sent no result",
+    ));
+    encode_step(outcome.first().unwrap_or(&missing), to.version, to.bytes)
+}
+
+fn encode_step(
+    result: &Result<Changed, ChangeError>,
+    version: i16,
+    bytes: &mut Vec<u8>,
+) -> Encoded {
     let mut row = CreatableTopicResult::default();
-    match outcome.first() {
-        Some(Ok(Changed::Created { topic_id, .. })) => row.topic_id = *topic_id,
-        Some(Err(error)) => {
+    match result {
+        Ok(Changed::Created { topic_id, .. }) => row.topic_id = *topic_id,
+        Err(error) => {
             (row.error_code, row.error_message) = (as_code(error.code), Some(&error.message[..]))
         }
-        Some(Ok(_)) | None => {}
+        Ok(_) => {}
     }
     CreateTopicsResponse {
         topics: Array::from(&[row]),
         ..Default::default()
     }
-    .encode(to.version, to.bytes)
+    .encode(version, bytes)
 }

@@ -34,12 +34,24 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         });
         return Ok(());
     }
-    let page = serde_json::from_str(decoded.balancer_query)
-        .ok()
-        .filter(|_| cx.core.cluster.is_some());
-    let change = page.map_or(Change::DescribeQuorum, |page| Change::DescribeBalancer {
-        page,
-    });
+
+    let query = Some(decoded.balancer_query).filter(|query| !query.is_empty());
+    let change = match query.map(serde_json::from_str) {
+        Some(Ok(page)) if cx.core.cluster.is_some() => Change::DescribeBalancer { page },
+        // A standalone node has no balancer.
+        Some(Ok(_)) | None => Change::DescribeQuorum,
+        Some(Err(error)) => {
+            let request = arrived.request;
+            cx.core.respond(&request, cx.out, |_, bytes| {
+                let message = format!(
+                    "balancer_query cannot be decoded at column {}; allowed are null and [TOPIC, INDEX]",
+                    error.column()
+                );
+                refuse(ErrorCode::InvalidRequest, &message, request.version, bytes)
+            });
+            return Ok(());
+        }
+    };
     owners.request_change(cx, arrived, encode, change);
     Ok(())
 }

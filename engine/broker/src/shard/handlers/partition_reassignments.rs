@@ -6,6 +6,7 @@
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
+use highwater_base::ErrorCode;
 use highwater_meta::change::{Change, ChangeOutcome, Pinning, Reassignment};
 use highwater_wire::Array;
 use highwater_wire::alter_partition_reassignments::{
@@ -36,9 +37,21 @@ pub(super) fn handle_alter(
         topic.partitions.len() + brokers.sum::<usize>()
     }))?;
     let pinning = match decoded.pinning {
+        0 => Pinning::Pin,
         1 => Pinning::Keep,
         2 => Pinning::Unpin,
-        _ => Pinning::Pin,
+        other => {
+            let request = arrived.request;
+            let response = AlterPartitionReassignmentsResponse {
+                error_code: ErrorCode::InvalidRequest.code(),
+                error_message: Some(&format!("pinning is {other}; allowed is 0 to 2")),
+                ..Default::default()
+            };
+            cx.core.respond(&request, cx.out, |_, bytes| {
+                response.encode(request.version, bytes)
+            });
+            return Ok(());
+        }
     };
     let mut partitions = Vec::new();
     for topic in decoded.topics.iter() {
