@@ -220,7 +220,7 @@ def test_an_old_bucket_is_left_alone_and_a_new_one_is_claimed(args: Namespace, p
         with outage(path):
             (path / "bucket").mkdir()
             assert "--new" in command(broker, "tier", "claim", "--yes", code=1)
-            command(broker, "tier", "claim", "--new", "--yes")
+            command(broker, "tier", "claim", "--new", "--yes", "--accept-loss")
             put(broker, "anew")
             wait_for(broker, "local_start", 802)
             assert read(broker) == ["anew"]
@@ -273,7 +273,7 @@ def test_dropped_records_stay_until_they_are_purged(args: Namespace, path: Path)
     off = ("remote.storage.enable=false", "remote.log.delete.on.disable=true")
     mistakes = {
         "typo-": (("config", "set", "jobs", "retention.ms=7"), "jobs"),
-        "off-": (("config", "set", "jobs", *off), "jobs"),
+        "off-": (("config", "set", "jobs", *off, "--accept-loss"), "jobs"),
         "deleted-": (("topic", "delete", "jobs", "--yes"), "--deleted"),
     }
     with running(args, path / "data", sets=settings(path, 1)) as broker:

@@ -389,12 +389,14 @@ def test_a_fenced_node_gets_a_new_bucket_and_attaches_the_former(
         other = History(path / "other", history.count)
         fenced.sets += [other.url, f"bucket.former.{history.url}"]
         fenced.start_again()
-        command(fenced, "tier", "claim", "--new", "--yes")
+        refusal = command(fenced, "tier", "claim", "--new", "--yes", code=1)
+        assert f"{history.count} records of {EVENTS}: only the former bucket" in refusal
+        command(fenced, "tier", "claim", "--new", "--yes", "--accept-loss")
         other.extend(fenced)
         command(fenced, "tier", "attach", "--bucket=former", *TOPICS, "--prefix=old-")
         history.require_records(fenced, "old-")
         assert read(fenced, EVENTS) == [str(it) for it in range(history.count, other.count)]
-        commands.output(args.binary, "tier", "verify", "--set", other.url)
+        command(fenced, "tier", "verify", "--set", other.url)
 
 
 def test_an_old_copy_of_a_lost_bucket_costs_only_the_gap(args: Namespace, path: Path) -> None:

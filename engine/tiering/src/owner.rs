@@ -9,6 +9,8 @@
 //! | a later one, or another one with the same count | the cluster is an old copy |
 //! | an earlier one | the bucket is an old copy |
 
+pub mod claim;
+
 use highwater_base::Timestamp;
 use highwater_base::mutants::mutant;
 use serde::{Deserialize, Serialize};

@@ -1,22 +1,28 @@
 //! `highwater tier claim`.
 
+mod losses;
+
 use clap::Args;
 use highwater_client::calls::{
-    ArchivedTopic, BucketState, ClaimBucket, InspectBucket, ListArchivedTopics, Target,
+    BucketState, ClaimBucket, InspectBucket, ListArchivedTopics, Target,
 };
 use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
+use self::losses::Losses;
 use super::{POLL, WAIT_MS, agreed, ask_nodes, change};
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::confirmation::{Confirmation, some_of};
+use crate::confirmation::Confirmation;
 use crate::output::{age, line, print_either, time_of_day, warn};
-use crate::topic::tiers;
 
 pub const HELP: &str = "\
 A cluster that comes from a backup or from `cluster recover` only reads its bucket until this command. The
-former owner then only reads it, and its own claim reverses this one. A claim deletes no record.
+former owner then only reads it, and its own claim reverses this one.
+
+The bucket then follows this cluster's deletions, topics and retention. The command counts the records that
+the bucket would lose, and needs --accept-loss if there are any. It never deletes a record that the owner's
+retention.floor.ms protects.
 
 Examples:
   highwater tier claim --dry-run
@@ -28,7 +34,7 @@ pub struct Arguments {
     /// Begin with an unused bucket. Records that only the former bucket has are no longer served.
     #[arg(long)]
     new: bool,
-    /// Go on although the bucket has topics or partitions that this cluster lacks.
+    /// Go on although the bucket loses records or topics. --dry-run counts them.
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]
@@ -52,9 +58,20 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), CommandError> {
     };
     change(&client, &claim).await?;
 
-    check_retention(&catalog.topics)?;
-    let (missing, conflicting) = compare(&client, &catalog.topics).await;
-    check_differences(&missing, &conflicting, arguments.accept_loss)?;
+    let losses = if arguments.new {
+        Losses::of_new_bucket(&client).await?
+    } else {
+        Losses::count(&client, &catalog.topics).await?
+    };
+    losses.announce();
+    if let Err(error) = losses.check(arguments.accept_loss) {
+        print_either(
+            arguments.common.json,
+            &document(&bucket, &losses, false),
+            "",
+        )?;
+        return Err(error);
+    }
 
     if let Some(reason) = bucket.read_only_reason.as_ref().filter(|_| !arguments.new) {
         // The remedy after the semicolon is this command.
@@ -62,17 +79,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), CommandError> {
         warn(&format!("the claim overrides this finding: {finding}"));
     }
 
-    let url = &bucket.url;
-    let action = match bucket.written_ms {
-        Some(ms) => format!(
-            "take {url} from its owner, which last wrote at {} ({} ago)",
-            time_of_day(ms),
-            age(client.now().wall_ms - ms)
-        ),
-        None => format!(
-            "begin with the unused bucket {url}, and stop serving the records of any former one"
-        ),
-    };
+    let action = action(&client, &bucket, &losses);
     let is_done = arguments.confirmation.allows(&action)?;
     if is_done {
         change(
@@ -86,19 +93,40 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), CommandError> {
         await_ownership(&client, &bucket).await?;
     }
 
-    let document = json!({
-        "claimed": is_done, "url": url, "owner_wrote_ms": bucket.written_ms,
-        "missing_topics": missing, "conflicting_partitions": conflicting,
-    });
     let text = match is_done {
-        true => format!("This cluster now owns {url}."),
+        true => format!("This cluster now owns {}.", bucket.url),
         false => format!("Would {action}."),
     };
     Ok(print_either(
         arguments.common.json,
-        &document,
+        &document(&bucket, &losses, is_done),
         &line(&text),
     )?)
+}
+
+/// What the claim does, as a phrase for the question and the dry run.
+fn action(client: &Client, bucket: &BucketState, losses: &Losses) -> String {
+    let url = &bucket.url;
+    let mut action = match bucket.written_ms {
+        Some(ms) => format!(
+            "take {url} from its owner, which last wrote at {} ({} ago)",
+            time_of_day(ms),
+            age(client.now().wall_ms - ms)
+        ),
+        None => format!("begin with the unused bucket {url}"),
+    };
+    if let Some(amount) = losses.amount() {
+        action += &format!(", and give up {amount}");
+    }
+    action
+}
+
+fn document(bucket: &BucketState, losses: &Losses, is_done: bool) -> serde_json::Value {
+    json!({
+        "claimed": is_done, "url": bucket.url, "owner_wrote_ms": bucket.written_ms,
+        "missing_topics": losses.missing_topics, "conflicting_partitions": losses.conflicting_partitions,
+        "losses": losses.rows(), "uncounted": losses.uncounted,
+    })
 }
 
 /// Checks that all nodes can write to the same bucket.
@@ -125,71 +153,6 @@ async fn inspect(client: &Client, is_new: bool) -> Result<BucketState, CommandEr
         (None, true) | (Some(_), false) => return Ok(bucket),
     };
     Err(CommandError::Failed(format!("{} {problem}", bucket.url)))
-}
-
-/// The topics of the catalog that this cluster does not upload in full, and the partitions that differ.
-async fn compare(client: &Client, listed: &[ArchivedTopic]) -> (Vec<String>, Vec<String>) {
-    let (mut missing, mut conflicting) = (Vec::new(), Vec::new());
-    for topic in listed {
-        if !topic.is_continued {
-            missing.push(topic.name.clone());
-        }
-
-        let states = tiers::states(client, &topic.name).await;
-        let differing = states
-            .iter()
-            .filter(|(_, state)| state.conflicting_records > Some(0));
-        conflicting.extend(differing.map(|(partition, _)| format!("{}-{partition}", topic.name)));
-    }
-    (missing, conflicting)
-}
-
-/// This cluster's retention applies after the claim, and must not delete what the owner would keep.
-fn check_retention(listed: &[ArchivedTopic]) -> Result<(), CommandError> {
-    let stricter = listed
-        .iter()
-        .filter(|topic| !topic.stricter_settings.is_empty());
-    let commands = Vec::from_iter(stricter.map(|topic| {
-        format!(
-            "`highwater config set {} {}`",
-            topic.name, topic.stricter_settings
-        )
-    }));
-    if commands.is_empty() {
-        return Ok(());
-    }
-    Err(CommandError::Failed(format!(
-        "this cluster would delete records that the bucket's owner keeps; first run {}",
-        some_of(&commands)
-    )))
-}
-
-fn check_differences(
-    missing: &[String],
-    conflicting: &[String],
-    accepts_loss: bool,
-) -> Result<(), CommandError> {
-    if !missing.is_empty() {
-        let text = format!(
-            "the bucket has topics or partitions that this cluster would not continue: {}. Later restores \
-             would leave them out. `highwater cluster restore` into an empty cluster brings all back",
-            some_of(missing)
-        );
-        if !accepts_loss {
-            return Err(CommandError::Failed(format!(
-                "{text}; or attach them here, and pass --accept-loss"
-            )));
-        }
-        warn(&text);
-    }
-    if !conflicting.is_empty() {
-        warn(&format!(
-            "these partitions have other records than the bucket, and upload nothing until `highwater tier \
-             accept-loss`: {}",
-            some_of(conflicting)
-        ));
-    }
-    Ok(())
 }
 
 async fn await_ownership(client: &Client, before: &BucketState) -> Result<(), CommandError> {

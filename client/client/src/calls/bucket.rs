@@ -111,6 +111,7 @@ impl Call for ListArchivedTopics {
             bucket: &self.bucket,
             topics: Array::from(&topics),
             until_ms: self.until_ms.map_or(-1, |ms| ms.max(0)),
+            ..Default::default()
         };
         request.encode(version, out)
     }

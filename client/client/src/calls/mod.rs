@@ -27,6 +27,7 @@ mod producer_id;
 mod quotas;
 mod reassignments;
 mod record_time;
+mod replica_logs;
 mod roles;
 mod sasl;
 mod share_fetch;
@@ -85,6 +86,7 @@ pub use reassignments::{
     ReassignPartitions, Reassignment, RebalancePartitions,
 };
 pub use record_time::{FetchRecordTime, RecordTime};
+pub use replica_logs::{DescribeReplicaLogs, FetchReplica, ReplicaBatches, ReplicaLog};
 pub use roles::{AlterRoles, ListRoles};
 pub use sasl::{SaslAuthenticate, SaslHandshake};
 pub use share_fetch::{Acknowledge, ShareAcknowledge, ShareExchange, ShareFetch, SharedPartition};

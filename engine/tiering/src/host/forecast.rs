@@ -12,15 +12,22 @@ use crate::host::cache::{Miss, Search};
 /// The trim that applies the retention of both tiers to a log's records in the bucket.
 pub(super) fn expiry(store: &Store, log: LogId, span: &Span, total: Retention, now: Now) -> Trim {
     let bytes = batch_bytes(&span.extents).saturating_add(store.bytes_from(log, Offset(span.end)));
-    Trim {
-        older_than_ms: total.oldest_ms(now),
-        excess_bytes: u64::try_from(total.bytes).map_or(0, |max| bytes.saturating_sub(max)),
-        kept_from_ms: if mutant("O68") {
-            Timestamp::MAX
-        } else {
-            total.kept_from_ms(now)
-        },
-        ..Trim::NOTHING
+    Trim::expiry(total, bytes, now)
+}
+
+impl Trim {
+    /// The trim that applies a retention to a partition with so many `bytes` in both tiers.
+    pub(crate) fn expiry(total: Retention, bytes: u64, now: Now) -> Trim {
+        Trim {
+            older_than_ms: total.oldest_ms(now),
+            excess_bytes: u64::try_from(total.bytes).map_or(0, |max| bytes.saturating_sub(max)),
+            kept_from_ms: if mutant("O68") {
+                Timestamp::MAX
+            } else {
+                total.kept_from_ms(now)
+            },
+            ..Trim::NOTHING
+        }
     }
 }
 
