@@ -179,7 +179,8 @@ class Soak:
         sizes = [int(it) for it in machine.run(*words).split()]
         self.log(f"the bucket has {len(sizes)} objects of {sum(sizes) >> 10} KiB")
         assert len(sizes) <= BUCKET_FILES_MAX and sum(sizes) <= BUCKET_BYTES_MAX, "the bucket grows"
-        commands.output(self.cluster.binary, "tier", "verify", f"--set=tier_url=file://{BUCKET}")
+        commands.output(self.cluster.binary, "tier", "verify", f"--set=tier_url=file://{BUCKET}",
+                        address=self.cluster.address)
 
     def check_end(self) -> None:
         def open_transactions() -> list[object]:

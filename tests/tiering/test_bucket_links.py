@@ -21,7 +21,7 @@ from kit.records import now_ms, record_batch
 from kit.waiting import until
 from security.setup import SETTINGS
 from suite import needs
-from tiering.tiered_topics import LINES, TIERED, fill, read, tier, wait_for
+from tiering.tiered_topics import LINES, TIERED, fill, no_cluster, read, tier, wait_for
 
 pytestmark = [pytest.mark.middle, pytest.mark.needs(*needs.MOCK_STORE)]
 
@@ -98,7 +98,8 @@ def test_an_archived_object_fails_only_its_own_offsets(args, path):
                 assert kafka.fetch(link, "jobs", 0, offset, 1, 5000)[0] == code
             broker.line(lambda it: "has archived" in it, 10, "log the reason")
 
-        report = commands.run(args.binary, "tier", "verify", "jobs", "--json", *flags(store))
+        report = commands.run(args.binary, "tier", "verify", "jobs", "--json", *flags(store),
+                              address=no_cluster())
         (partition,) = json.loads(report.stdout)
         assert [it.partition(" object")[0] for it in partition["problems"]] == [
             f"offsets {offset} to {offset}: the store has archived" for offset in (40, 70)]

@@ -22,6 +22,7 @@ from kit.procedures import command
 from kit.records import now_ms, record_batch
 from kit.transactions import Producer
 from kit.waiting import until
+from tiering.tiered_topics import no_cluster
 
 pytestmark = pytest.mark.middle
 
@@ -66,7 +67,8 @@ class Bucket:
         until(lambda: taken_ms() > began_ms, "a checkpoint", 60, 0.2)
 
     def problems(self) -> str:
-        done = commands.run(self.args.binary, "tier", "verify", "--set", self.url, "--json")
+        done = commands.run(self.args.binary, "tier", "verify", "--set", self.url, "--json",
+                            address=no_cluster())
         found = [problem for row in json.loads(done.stdout) for problem in row["problems"]]
         assert done.returncode == bool(found), done
         return "\n".join(found)
@@ -423,7 +425,7 @@ def test_until_undoes_mistakes(args: Namespace, path: Path) -> None:
         configure(node, "late", "remote.storage.enable=true")
         configure(node, "typo", "retention.ms=2555")
         delete_before(node, "trimmed", 2)
-        configure(node, "untiered", "remote.storage.enable=false",
+        configure(node, "untiered", "--accept-loss", "remote.storage.enable=false",
                   "remote.log.delete.on.disable=true")
         command(node, "topic", "delete", "replaced", "--yes")
         create(node, "replaced")

@@ -140,11 +140,11 @@ def test_a_bad_object_fails_only_its_offsets(args: Namespace, path: Path) -> Non
             codes = [kafka.fetch(broker.connect(), "jobs", 0, it, wait_ms=9000)[0]
                      for it in (0, 205, 399)]
             assert codes == [0, STORAGE_ERROR, 0], codes
-            result = commands.run(*verify)
+            result = commands.run(*verify, address=broker.address)
             assert result.returncode == 1 and word in result.stdout, result
         victim.write_bytes(intact)
         until(lambda: kafka.fetch(broker.connect(), "jobs", 0, 205)[3], "it is served again")
-        commands.output(*verify)
+        commands.output(*verify, address=broker.address)
 
 
 def test_deletions_leave_no_objects(args: Namespace, path: Path) -> None:
@@ -163,7 +163,7 @@ def test_deletions_leave_no_objects(args: Namespace, path: Path) -> None:
         assert read(broker) == LINES[105:]
         command(broker, "config", "set", "jobs", "retention.bytes=100000")
         until(lambda: 100_000 <= tier(broker)["bucket_bytes"] < 140_000, "both tiers count")
-        off = ("remote.storage.enable=false", "remote.log.delete.on.disable=true")
+        off = ("remote.storage.enable=false", "remote.log.delete.on.disable=true", "--accept-loss")
         for words in (("config", "set", "jobs", "retention.ms=1"), ("config", "set", "jobs", *off),
                       ("topic", "delete", "jobs", "--yes")):
             command(broker, "config", "set", "jobs", "retention.ms=1d",

@@ -27,7 +27,7 @@ from kit.cluster import Cluster
 from kit.procedures import command, metric
 from kit.waiting import until
 from suite import needs
-from tiering.tiered_topics import wait_for_checkpoint
+from tiering.tiered_topics import no_cluster, wait_for_checkpoint
 from confluent_kafka import (
     OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition,
 )
@@ -255,7 +255,7 @@ def scenario(args: Any, directory: Path, store: Store, rounds: int) -> None:
             if number <= rounds:
                 covered = load_and_destroy(cluster, number == rounds, costs)
 
-    commands.output(args.binary, "tier", "verify", *flags)
+    commands.output(args.binary, "tier", "verify", *flags, address=no_cluster())
     hold_ms = 1000 * costs["hold_seconds_total"] / costs["holds_total"]
     print(f"tiering_disasters: {rounds} disasters and a planned move; a checkpoint held "
           f"commits for {hold_ms:.1f} ms on average ({costs['holds_total']:.0f} holds of cores, "

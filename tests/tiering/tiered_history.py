@@ -16,7 +16,7 @@ from kit.checks import running
 from kit.procedures import command
 from kit.records import now_ms
 from kit.waiting import until
-from tiering.tiered_topics import TIERED, read, tier
+from tiering.tiered_topics import TIERED, no_cluster, read, tier
 
 EVENTS, STATES, GROUP = "events", "states", "auditors"
 TOPICS = {
@@ -92,14 +92,15 @@ class History:
         """New records are uploaded, and the server and the bucket have all of them."""
         self.extend(server)
         self.require_records(server)
-        self.verify(server.binary)
+        self.verify(server.binary, server.address)
 
     def require_group(self, server: Served) -> None:
         described = json.loads(command(server, "group", "describe", GROUP, "--json"))
         assert [it["current_offset"] for it in described] == [COMMITTED], described
 
-    def verify(self, binary: Path) -> None:
-        rows = json.loads(commands.output(binary, "tier", "verify", "--set", self.url, "--json"))
+    def verify(self, binary: Path, address: str) -> None:
+        words = ("tier", "verify", "--set", self.url, "--json")
+        rows = json.loads(commands.output(binary, *words, address=address))
         spans = {row["topic"]: (row["start"], row["end"]) for row in rows}
         assert all(spans.get(topic) == (0, self.count) for topic in TOPICS), rows
 
@@ -119,7 +120,7 @@ class History:
         """Restores a copy of the bucket, to which nobody may be writing."""
         with machine.directory("restored") as path:
             copy = History(shutil.copytree(self.bucket, path / "bucket"), self.count)
-            copy.verify(binary)
+            copy.verify(binary, no_cluster())
             sets = ["idle=sleep", *copy.sets, *settings]
             with running(Namespace(binary=binary), path / "data", cores=1, sets=sets) as node:
                 command(node, "cluster", "restore", "--set", copy.url, "--yes",

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from kit import kafka, operations
+from kit import kafka, machine, operations
 from kit.checks import running
 from kit.highwater import Highwater
 from kit.procedures import command
@@ -27,6 +27,11 @@ def settings(path: Path, hours: int = 0) -> list[str]:
     (path / "bucket").mkdir(exist_ok=True)
     return [f"tier_url=file://{path}/bucket", "tier_object_bytes=32KiB", "journal_settle_ms=100",
             "tier_upload_interval_ms=200", f"delete_retention_hours={hours}", *SETTINGS]
+
+
+def no_cluster() -> str:
+    """An address at which nothing listens, so that `tier verify` checks only the bucket."""
+    return f"127.0.0.1:{machine.free_port()}"
 
 
 def tier(server: Any, topic: str = "jobs") -> Any:

@@ -16,7 +16,10 @@ use highwater_meta::config::NodeConfig;
 
 use self::verify::{VerifyArgs, verify};
 
-pub const HELP: &str = "Examples:
+pub const HELP: &str = "\
+The bucket is checked even if no node runs. The output says which replicas could not be compared.
+
+Examples:
   highwater tier verify --config highwater.toml
   highwater tier verify orders --since 1d --set tier_url=file:///mnt/bucket";
 
@@ -58,7 +61,7 @@ fn wall_ms(moment: Moment) -> i64 {
 
 #[derive(Debug, Subcommand)]
 pub enum TierCommand {
-    /// Check that every record in a bucket can be read and restored. Needs no running node.
+    /// Check that every record in a bucket can be read and restored, and equals the replicas' copies.
     #[command(after_help = HELP)]
     Verify(VerifyArgs),
     #[command(flatten)]

@@ -16,6 +16,7 @@ use highwater_tiering::{Bucket, TierError};
 
 use crate::calls::{Destination, InspectRestore, ValidateTopics, set_for_all_brokers};
 use crate::error::{RestoreError, retried};
+use crate::offsets::GroupOffsets;
 use crate::options::{Options, READERS_AT_ONCE};
 use crate::partition::{Partition, Role};
 use crate::report::{NOT_UPLOADED, Report, plan};
@@ -28,6 +29,8 @@ pub struct Checked {
     pub report: Report,
     pub(crate) source: Source,
     pub(crate) destination: Destination,
+    /// The groups' offsets in the topics that a copy brings back under their own names.
+    pub(crate) topic_groups: Vec<GroupOffsets>,
 }
 
 /// What the steps of a restore work with.
@@ -63,11 +66,18 @@ pub async fn check<R: Runtime>(
         .progress
         .each("checking partitions", READERS_AT_ONCE, partitions, examine)
         .await?;
+    if options.until.is_none() {
+        source
+            .topics
+            .iter_mut()
+            .for_each(SourceTopic::defer_if_archived);
+    }
 
     let mut checked = Checked {
         report: plan(&source, options)?,
         source,
         destination: Destination::default(),
+        topic_groups: Vec::new(),
     };
     if options.until.is_none() {
         checked.check_owner();
@@ -83,6 +93,7 @@ pub async fn check<R: Runtime>(
              bucket".into(),
         ),
     }
+    checked.check_topic_groups(client, bucket, options).await?;
     Ok(checked)
 }
 

@@ -70,15 +70,10 @@ async fn adopt_catalog(
 fn edits_of(partition: &Partition, is_adopted: bool) -> Vec<Edit> {
     let (head, kept) = (&partition.head.body, &partition.kept);
     match partition.role {
-        Role::History => kept.edits(head),
-        Role::Compacted if !is_adopted => {
-            // The checkpoint may end in a backup that was replaced since, which cannot be cut.
-            let is_current = head.previous.is_none()
-                && head
-                    .span
-                    .clipped(0..kept.span.end)
-                    .eq(kept.span.clipped(0..kept.span.end));
-            let mut edits = if is_current {
+        Role::History | Role::Awaited => kept.edits(head),
+        // An interrupted restore may have adopted the backup for a leader to copy, and left it in place.
+        Role::Compacted if !is_adopted || !head.span.extents.is_empty() => {
+            let mut edits = if partition.keeps_current_backup() {
                 kept.edits(head)
             } else {
                 Vec::new()
@@ -130,8 +125,15 @@ impl<R: Runtime> Context<'_, R> {
 
         let mut source = Source::read_for::<R>(self.bucket, self.options).await?;
         let examined = BTreeMap::from_iter(checked.partitions().map(|(_, it)| (it.prefix, it)));
+        let deferred: Vec<_> = (checked.topics.iter())
+            .filter(|topic| topic.is_copied_by_leaders())
+            .collect();
         let mut work = Vec::new();
         for topic in &mut source.topics {
+            if let Some(same) = deferred.iter().find(|it| it.listed.id == topic.listed.id) {
+                topic.defer_like(same);
+            }
+
             // Once a topic exists, its heads belong to its leaders.
             let keep_ms = (!destination.sources.contains_key(&topic.listed.name)).then(|| {
                 settings_of(&topic.listed, &source.catalog)
@@ -210,6 +212,13 @@ impl<R: Runtime> Context<'_, R> {
 
     /// Stops at a loss in what the former cluster has written since the checks.
     fn check_late_loss(&self, partition: &Partition) -> Result<(), RestoreError> {
+        if partition.role == Role::Awaited && !partition.keeps_current_backup() {
+            return Err(RestoreError::Other(format!(
+                "the former cluster has replaced the backup in {} meanwhile; repeat the restore",
+                partition.prefix
+            )));
+        }
+
         let unreadable = partition.selection.iter().flat_map(|it| it.unreadable());
         let mut losses = unreadable
             .map(ToString::to_string)
@@ -255,6 +264,7 @@ mod tests {
             corrupt_catalogs: Vec::new(),
             checkpoint: None,
             corrupt_checkpoint: None,
+            offsets_topic: None,
             topics: vec![SourceTopic {
                 listed: Default::default(),
                 is_tiered_later: false,

@@ -13,6 +13,7 @@
 //! A restore that was interrupted is simply run again. docs/restore.md is the manual.
 #![forbid(unsafe_code)]
 
+mod archived;
 mod calls;
 mod checks;
 mod error;
@@ -23,10 +24,12 @@ mod offsets;
 mod options;
 mod partition;
 mod records;
+mod replicas;
 mod report;
 mod restoring;
 mod selection;
 mod source;
+mod topic_groups;
 mod topics;
 pub mod verify;
 

@@ -15,7 +15,7 @@ use highwater_tiering::object::Node;
 
 use crate::error::{RestoreError, retried};
 use crate::options::Options;
-use crate::records::Chunks;
+use crate::records::{Chunks, Lost};
 use crate::selection::{Horizon, Moment, Selection};
 
 /// What the bucket is for a partition.
@@ -24,6 +24,8 @@ pub(crate) enum Role {
     /// The restored cluster serves the records from the bucket.
     History,
     Compacted,
+    /// A backup of a compacted topic with archived objects. The new leader copies it once they are back.
+    Awaited,
     /// A backup of `__consumer_offsets`.
     Offsets,
 }
@@ -41,6 +43,8 @@ pub(crate) struct Partition {
     pub selection: Option<Selection>,
     /// The timestamp of the batch at which a checkpoint ends the partition.
     pub cut_timestamp: Option<Timestamp>,
+    /// The offsets for which a partition with [`Role::Awaited`] waits.
+    pub archived: Vec<Lost>,
 }
 
 impl Partition {
@@ -53,6 +57,7 @@ impl Partition {
             kept: Kept::all(&Head::default()),
             selection: None,
             cut_timestamp: None,
+            archived: Vec::new(),
         }
     }
 
@@ -132,7 +137,9 @@ impl Partition {
         if options.until.is_none() && self.cut_offsets() > 0 {
             self.examine_cut::<R>(bucket).await?;
         }
-        if self.selection.is_some() || self.role == Role::History && options.until.is_none() {
+        let stays_in_bucket =
+            matches!(self.role, Role::History | Role::Awaited) && options.until.is_none();
+        if self.selection.is_some() || stays_in_bucket {
             return Ok(());
         }
 
@@ -185,6 +192,12 @@ impl Partition {
                 .map(|(header, _)| header.max_timestamp)
         });
         Ok(())
+    }
+
+    /// Whether the kept records are of the head's own span. A backup that was replaced cannot be cut.
+    pub fn keeps_current_backup(&self) -> bool {
+        let (head, kept) = (&self.head.body, &self.kept.span);
+        head.previous.is_none() && head.span.clipped(0..kept.end).eq(kept.clipped(0..kept.end))
     }
 
     /// The number of uploaded offsets after the kept ones.

@@ -77,6 +77,8 @@ pub(crate) struct Chunks<'a> {
     pub since: Timestamp,
     /// The offsets that it has passed, and that no object has.
     pub gaps: Vec<Range<i64>>,
+    /// Chunks that are not from the bucket, and that continue the span.
+    pub tail: &'a [(Range<i64>, Arc<Chunk>)],
 }
 
 /// A chunk with the offsets of it that count, or why those cannot be read.
@@ -114,6 +116,7 @@ impl<'a> Chunks<'a> {
             aborted: &[],
             since: Timestamp::MIN,
             gaps: Vec::new(),
+            tail: &[],
         }
     }
 
@@ -155,7 +158,10 @@ impl<'a> Chunks<'a> {
         }
 
         self.pass_gap(self.rest.end);
-        None
+        self.tail.split_off_first().map(|(offsets, chunk)| Piece {
+            offsets: offsets.clone(),
+            chunk: Ok(Arc::clone(chunk)),
+        })
     }
 
     /// Loads the next extents that the walk will not skip, in one round trip.
@@ -221,7 +227,8 @@ impl Piece {
     }
 }
 
-fn visit_batch(
+/// Visits the records of one batch that are within `offsets`, whatever became of their transaction.
+pub(crate) fn visit_batch(
     stream: &mut RecordStream,
     header: &BatchHeader,
     batch: &[u8],

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use highwater_base::Timestamp;
 use highwater_base::mutants::mutant;
+use highwater_client::group::TopicPartition;
 use highwater_meta::internal_topics::TRANSACTIONS;
 use highwater_tiering::checkpoint::Kept;
 
 use crate::error::RestoreError;
+use crate::offsets::Spans;
 use crate::options::Options;
 use crate::partition::{Partition, Role};
 use crate::records::Lost;
@@ -40,6 +42,8 @@ pub struct Report {
     pub partitions: Vec<RestoredPartition>,
     /// These topics were not tiered, so they are empty.
     pub empty_topics: Vec<String>,
+    /// These compacted topics serve no client until the store has brought archived objects back.
+    pub waiting_topics: Vec<String>,
     pub groups: usize,
     /// The mirrors that come back paused.
     pub mirrors: Vec<String>,
@@ -117,6 +121,18 @@ impl Report {
             }
             (None, _) => Ok(()),
         }
+    }
+
+    /// The offsets of each restored partition.
+    pub(crate) fn spans(&self) -> Spans {
+        let rows = self.partitions.iter();
+        rows.map(|row| {
+            (
+                TopicPartition::new(&row.topic, row.partition),
+                row.start..row.end,
+            )
+        })
+        .collect()
     }
 
     fn add_catalog(&mut self, source: &Source, options: &Options) {
@@ -214,6 +230,9 @@ impl Report {
         if topic.partitions.is_empty() {
             self.empty_topics.push(listed.name.clone());
         }
+        if topic.is_copied_by_leaders() {
+            self.waiting_topics.push(listed.name.clone());
+        }
 
         for index in 0..listed.partitions {
             let tiered = topic.partitions.get(index as usize);
@@ -282,6 +301,11 @@ impl Findings {
             } else {
                 found.warnings.push(format!("it comes back without {text}"));
             }
+        }
+        for archived in &partition.archived {
+            found
+                .warnings
+                .push(format!("it serves no client until it can copy {archived}"));
         }
         if let Some(why) = partition.kept.uncovered {
             found.warnings.push(format!(

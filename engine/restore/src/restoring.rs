@@ -9,7 +9,6 @@ use highwater_base::mutants::mutant;
 use highwater_client::calls::{OffsetSpec, Target};
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
-use highwater_client::group::TopicPartition;
 use highwater_meta::catalog::batches_of;
 use highwater_meta::change::RestoreStep;
 use highwater_meta::image::is_internal;
@@ -22,7 +21,7 @@ use crate::calls::{Step, set_for_all_brokers};
 use crate::checks::{Checked, Context, check};
 use crate::error::{RestoreError, retried};
 use crate::import::import;
-use crate::offsets::Groups;
+use crate::offsets::{GroupOffsets, Groups, Spans, commit_all};
 use crate::options::{Options, READERS_AT_ONCE};
 use crate::partition::Partition;
 use crate::report::{Report, plan};
@@ -58,6 +57,7 @@ impl Checked {
             mut report,
             mut source,
             destination,
+            topic_groups,
         } = self;
         let cx = Context {
             client,
@@ -91,6 +91,11 @@ impl Checked {
         cx.restore_topics(&source).await?;
         if options.topics.is_empty() {
             cx.restore_cluster(&source, &mut report).await?;
+        } else if !mutant("O79") {
+            // The checks have counted the groups that they have found.
+            report.groups = 0;
+            cx.commit_groups(&topic_groups, &report.spans(), &mut report)
+                .await?;
         }
         Ok(report)
     }
@@ -134,6 +139,12 @@ impl<R: Runtime> Context<'_, R> {
             .sum();
         let (mut done, mut copies, mut importing) = (0, Vec::new(), Vec::new());
         for (topic, imports) in source.of_clients().zip(imports) {
+            if topic.is_copied_by_leaders() {
+                self.await_holds(topic).await?;
+                done += topic.partitions.len();
+                continue;
+            }
+
             // A leader knows the start of a tiered partition only once it has read the head.
             let spec = if imports {
                 OffsetSpec::End
@@ -254,45 +265,25 @@ impl<R: Runtime> Context<'_, R> {
         source: &Source,
         report: &mut Report,
     ) -> Result<(), RestoreError> {
-        let names = source
-            .topics
-            .iter()
-            .map(|it| (TopicId(it.listed.id), &it.listed.name[..]));
-        let names = BTreeMap::from_iter(names);
-        let rows = report.partitions.iter();
-        let ends = BTreeMap::from_iter(
-            rows.map(|it| (TopicPartition::new(&it.topic, it.partition), it.end)),
-        );
-
-        let replay = async |partition: &Partition| {
+        let (names, spans) = (source.names(), report.spans());
+        let progress = &self.options.progress;
+        for (done, partition) in topic.partitions.iter().enumerate() {
+            progress.report("restoring offsets", done, topic.partitions.len());
             let selection = partition.selection.as_ref().expect("it was examined");
             let chunks = partition.chunks(self.bucket, 0..i64::MAX);
-            Groups::read::<R>(chunks, &names, selection)
-                .await?
-                .commit(self.client, &ends)
-                .await
-        };
-        let results = self
-            .options
-            .progress
-            .each("restoring offsets", 1, &topic.partitions, replay)
-            .await?;
-        for (group, result) in results.into_iter().flatten() {
-            match result {
-                Ok(()) => report.groups += 1,
-                Err(error) if self.options.accepts_loss => {
-                    report
-                        .losses
-                        .push(format!("the offsets of group {group:?}: {error}"));
-                }
-                Err(error) => {
-                    return Err(RestoreError::Other(format!(
-                        "the offsets of group {group:?} cannot be restored: {error}; stop its members and \
-                         repeat the restore, or pass --accept-loss"
-                    )));
-                }
+            let groups = Groups::read::<R>(chunks, &names, selection).await?;
+
+            if let Some(loss) = groups.undecodable() {
+                self.accept(loss, "use the command of a newer release", report)?;
             }
+            self.commit_groups(&groups.within(&spans), &spans, report)
+                .await?;
         }
+        progress.report(
+            "restoring offsets",
+            topic.partitions.len(),
+            topic.partitions.len(),
+        );
 
         // The new cluster has a topic of its own. One that does not own the bucket ignores this.
         let retired = TierRecord::Retired(Retired {
@@ -303,6 +294,38 @@ impl<R: Runtime> Context<'_, R> {
             due_ms: None,
         });
         self.send(&[retired.into()]).await
+    }
+
+    async fn commit_groups(
+        &self,
+        groups: &[GroupOffsets],
+        spans: &Spans,
+        report: &mut Report,
+    ) -> Result<(), RestoreError> {
+        for (group, result) in groups
+            .iter()
+            .zip(commit_all(self.client, groups, spans).await?)
+        {
+            match result {
+                Ok(()) => report.groups += 1,
+                Err(error) => {
+                    let loss = format!("the offsets of group {:?}: {error}", group.id);
+                    self.accept(loss, "stop its members and repeat the restore", report)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Goes on after a loss that the checks have not found only if the operator accepts losses.
+    fn accept(&self, loss: String, remedy: &str, report: &mut Report) -> Result<(), RestoreError> {
+        if !self.options.accepts_loss {
+            return Err(RestoreError::Other(format!(
+                "cannot restore {loss}; {remedy}, or pass --accept-loss"
+            )));
+        }
+        report.losses.push(loss);
+        Ok(())
     }
 
     async fn configure(&self, settings: Vec<&(String, String)>, report: &mut Report) {

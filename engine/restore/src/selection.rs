@@ -13,6 +13,7 @@ use highwater_base::Timestamp;
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::BatchHeader;
 use highwater_client::driver::Runtime;
+use highwater_tiering::TierError;
 use highwater_wire::record_stream::RawRecord;
 
 use crate::error::RestoreError;
@@ -69,6 +70,8 @@ pub(crate) struct Selection {
     /// The first offset after the selected records that is later than the moment, and how many there are.
     late: Option<(i64, u64)>,
     unreadable: Vec<Lost>,
+    /// How many of those are intact, but archived.
+    archived: usize,
     gaps: Vec<Range<i64>>,
     /// Records between the selected ones that are left out for their timestamps.
     pub skipped: u64,
@@ -106,6 +109,8 @@ impl Selection {
             });
             match read {
                 Err(error) if error.is_loss() => {
+                    let is_archived = matches!(error, RestoreError::Bucket(TierError::Archived(_)));
+                    selection.archived += usize::from(is_archived);
                     selection.unreadable.push(Lost {
                         offsets,
                         why: error.to_string(),
@@ -208,6 +213,16 @@ impl Selection {
     /// Whether the first records are gone, and all others are later than the moment.
     pub fn begins_later(&self) -> bool {
         self.start > 0 && self.selected.is_none() && self.late.is_some()
+    }
+
+    /// Whether the last records that were read are later than the moment.
+    pub fn passes_moment(&self) -> bool {
+        self.late.is_some()
+    }
+
+    /// Whether all offsets can be read once the store has brought its archived objects back.
+    pub fn lacks_only_archived(&self) -> bool {
+        self.archived == self.unreadable.len() && self.gaps.is_empty()
     }
 
     /// Offsets after a record that is later than the moment are not asked for.

@@ -1,11 +1,12 @@
 //! Reads what a bucket says of its cluster: the owner, a catalog, the last checkpoint and the heads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::{Timestamp, TopicId};
 use highwater_client::driver::Runtime;
 use highwater_meta::catalog::{Catalog, CatalogTopic};
 use highwater_meta::image::is_internal;
+use highwater_meta::internal_topics::OFFSETS;
 use highwater_tiering::catalog_choice::{Choice, Listing, choose};
 use highwater_tiering::chain::{Author, Version};
 use highwater_tiering::checkpoint::{self, Checkpoint};
@@ -71,6 +72,8 @@ pub struct Source {
     pub(crate) corrupt_checkpoint: Option<String>,
     /// By name.
     pub(crate) topics: Vec<SourceTopic>,
+    /// `__consumer_offsets` as the catalog lists it, even if it is not among `topics`.
+    pub(crate) offsets_topic: Option<CatalogTopic>,
 }
 
 /// The inner error says that the owner object is missing or corrupt.
@@ -187,6 +190,11 @@ impl Source {
         };
         check_names(&choice, options)?;
 
+        let offsets_topic = catalog
+            .topics
+            .iter()
+            .find(|it| it.name == OFFSETS.name)
+            .cloned();
         let is_in_time = options
             .until
             .is_none_or(|it| sealed_catalog.author.at_ms <= it);
@@ -218,6 +226,7 @@ impl Source {
             checkpoint: None,
             corrupt_checkpoint: None,
             topics,
+            offsets_topic,
         })
     }
 
@@ -226,6 +235,12 @@ impl Source {
         self.topics.iter().filter(|topic| {
             !is_internal(&topic.listed.name) && !self.metadata.attached.contains(&topic.listed.id)
         })
+    }
+
+    /// The name of each topic, by its id in the former cluster.
+    pub(crate) fn names(&self) -> BTreeMap<TopicId, &str> {
+        let listed = self.topics.iter().map(|topic| &topic.listed);
+        listed.map(|it| (TopicId(it.id), &it.name[..])).collect()
     }
 
     /// Every tiered partition, with its topic.

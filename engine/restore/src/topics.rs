@@ -88,8 +88,14 @@ pub(crate) fn describe(
         configs.retain(|(key, _)| key != RETENTION_FLOOR);
     }
 
-    let imports = !topic.partitions.is_empty() && (is_copy || listed.is_compacted);
-    let offsets = topic.partitions.iter().map(|it| it.offsets());
+    let is_awaited = topic.is_copied_by_leaders();
+    let imports = !topic.partitions.is_empty() && (is_copy || listed.is_compacted) && !is_awaited;
+    // The logs of an awaited topic begin at 0, so their leaders copy the whole backup.
+    let offsets = topic
+        .partitions
+        .iter()
+        .filter(|_| !is_awaited)
+        .map(|it| it.offsets());
     let mut starts = Vec::from_iter(offsets.map(|it| if imports { it.start } else { it.end }));
     starts.resize(listed.partitions as usize, 0);
     let mode = if options.all_uploads { " all" } else { "" };

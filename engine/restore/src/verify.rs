@@ -1,13 +1,15 @@
 //! Finds whatever in a bucket would make a record unreadable or a restore fail.
 //!
 //! It begins with what a restore reads, and then downloads every record that can be read or restored. The
-//! owner may be running, so an object counts as lost only if a newer head still needs it.
+//! owner may be running, so an object counts as lost only if a newer head still needs it. If a cluster
+//! is given, the same download is compared with its replicas.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use highwater_base::{Timestamp, TopicId};
 use highwater_client::driver::Runtime;
+use highwater_client::driver::any_runtime::Client;
 use highwater_tiering::catalog::{CATALOG, Catalog};
 use highwater_tiering::chain::{Version, sequences};
 use highwater_tiering::format::Prefix;
@@ -19,6 +21,7 @@ use crate::error::{RestoreError, retried};
 use crate::options::{Options, READERS_AT_ONCE};
 use crate::partition::{Partition, Role};
 use crate::records::{Chunks, Lost};
+use crate::replicas::{Cluster, Compared, Comparison};
 use crate::source::{Source, SourceTopic, read_owner};
 use crate::topics::settings_of;
 
@@ -38,6 +41,10 @@ pub struct Verified {
     pub bytes: u64,
     /// Objects that the head does not name: uploads under way, and those that await a sweep.
     pub unreferenced: usize,
+    /// The offsets that were compared with a replica's, added up over the replicas.
+    pub compared: u64,
+    /// The local records that were not compared with the bucket's, each with the reason.
+    pub uncompared: Vec<String>,
     pub problems: Vec<String>,
 }
 
@@ -57,7 +64,9 @@ struct Verifier<'a> {
 }
 
 /// Checks the `topics` of the options, or the whole bucket. Records before `since` are not downloaded.
+/// Without a `client`, no replica is compared.
 pub async fn verify<R: Runtime>(
+    client: Option<&Client<R>>,
     bucket: &dyn Bucket,
     options: &Options,
     now_ms: Timestamp,
@@ -83,8 +92,14 @@ pub async fn verify<R: Runtime>(
         problems.extend(verifier.retired_topics::<R>(&source).await?);
     }
 
+    let cluster = match client {
+        Some(client) => Some(Cluster::inspect(client).await?),
+        None => None,
+    };
     let read = async |(topic, partition): (&SourceTopic, &Partition)| {
-        let mut verified = verifier.partition::<R>(partition).await?;
+        let mut verified = verifier
+            .compared_partition(topic, partition, cluster.as_ref())
+            .await?;
         verified.topic.clone_from(&topic.listed.name);
         let absence = partition
             .is_absent()
@@ -181,6 +196,7 @@ impl Verifier<'_> {
         partition: &Partition,
         span: &Span,
         offsets: Range<i64>,
+        mut comparison: Option<&mut Comparison<'_, R>>,
     ) -> Result<Contents, RestoreError> {
         let mut chunks = Chunks::new(self.bucket, partition.prefix, span, offsets);
         chunks.since = self.options.since.unwrap_or(Timestamp::MIN);
@@ -189,6 +205,10 @@ impl Verifier<'_> {
         while let Some(piece) = chunks.next::<R>().await {
             let offsets = piece.offsets.clone();
             let bytes = piece.chunk.as_ref().map_or(0, |it| it.batches.len());
+            if let (Some(comparison), Ok(chunk)) = (&mut comparison, &piece.chunk) {
+                comparison.add(offsets.clone(), chunk).await;
+            }
+
             let Err(error) = piece.visit(|_, _| Ok(())) else {
                 contents.bytes += bytes as u64;
                 continue;
@@ -206,19 +226,20 @@ impl Verifier<'_> {
         Ok(contents)
     }
 
-    /// Reads `offsets` in all spans. Only the one that counts contributes its bytes and gaps.
+    /// Reads `offsets` in all spans. Only the one that counts is compared, and adds its bytes and gaps.
     async fn read_all<R: Runtime>(
         &self,
         partition: &Partition,
         offsets: Range<i64>,
+        comparison: Option<&mut Comparison<'_, R>>,
     ) -> Result<Contents, RestoreError> {
         let head = &partition.head.body;
         let mut contents = self
-            .read::<R>(partition, head.complete(), offsets.clone())
+            .read::<R>(partition, head.complete(), offsets.clone(), comparison)
             .await?;
         for span in self.other_spans(head) {
             for mut lost in self
-                .read::<R>(partition, &span, offsets.clone())
+                .read::<R>(partition, &span, offsets.clone(), None)
                 .await?
                 .lost
             {
@@ -229,8 +250,38 @@ impl Verifier<'_> {
         Ok(contents)
     }
 
-    async fn partition<R: Runtime>(&self, listed: &Partition) -> Result<Verified, RestoreError> {
-        let mut contents = self.read_all::<R>(listed, 0..i64::MAX).await?;
+    async fn compared_partition<R: Runtime>(
+        &self,
+        topic: &SourceTopic,
+        partition: &Partition,
+        cluster: Option<&Cluster<'_, R>>,
+    ) -> Result<Verified, RestoreError> {
+        let has_records = !partition.head.body.complete().extents.is_empty();
+        let mut begun = cluster
+            .filter(|_| has_records)
+            .map(|cluster| cluster.begin(topic, partition));
+        let comparison = begun.as_mut().and_then(|begun| begun.as_mut().ok());
+        let mut verified = self.partition::<R>(partition, comparison).await?;
+
+        let compared = match begun {
+            Some(Ok(comparison)) => comparison.finish(),
+            Some(Err(why)) => Compared {
+                uncompared: vec![format!("all replicas: {why}")],
+                ..Compared::default()
+            },
+            None => Compared::default(),
+        };
+        (verified.compared, verified.uncompared) = (compared.offsets, compared.uncompared);
+        verified.problems.extend(compared.differences);
+        Ok(verified)
+    }
+
+    async fn partition<R: Runtime>(
+        &self,
+        listed: &Partition,
+        comparison: Option<&mut Comparison<'_, R>>,
+    ) -> Result<Verified, RestoreError> {
+        let mut contents = self.read_all::<R>(listed, 0..i64::MAX, comparison).await?;
 
         let mut newest = Partition::unread(listed.prefix, listed.role);
         newest.read_head::<R>(self.bucket).await?;
@@ -239,7 +290,7 @@ impl Verifier<'_> {
             for lost in std::mem::take(&mut contents.lost) {
                 contents
                     .lost
-                    .extend(self.read_all::<R>(&newest, lost.offsets).await?.lost);
+                    .extend(self.read_all::<R>(&newest, lost.offsets, None).await?.lost);
             }
         }
         if self.options.since.is_none() {
@@ -251,7 +302,6 @@ impl Verifier<'_> {
         let (span, head) = (listed.head.body.complete(), &newest.head.body);
         let unreferenced = unreferenced(self.bucket, listed.prefix, head).await;
         Ok(Verified {
-            topic: String::new(),
             partition: listed.prefix.partition as i32,
             start: span.start,
             end: span.end,
@@ -263,6 +313,7 @@ impl Verifier<'_> {
                 .map(Lost::to_string)
                 .chain(conflicts(head))
                 .collect(),
+            ..Verified::default()
         })
     }
 
@@ -314,7 +365,7 @@ impl Verifier<'_> {
             let mut partition = Partition::unread(prefix, Role::History);
             partition.read_head::<R>(self.bucket).await?;
             let problems = self
-                .partition::<R>(&partition)
+                .partition::<R>(&partition, None)
                 .await?
                 .problems
                 .into_iter()

@@ -15,7 +15,7 @@ from typing import Any
 
 from confluent_kafka import KafkaException, TopicPartition
 
-from kit import apache_kafka, commands, machine
+from kit import apache_kafka, machine
 from kit.procedures import command, metric
 from kit.waiting import until
 from matrix.clients import Installed, Place, Reader, Transactor
@@ -161,7 +161,7 @@ class Tiering(Workload):
 
         command(cluster, "produce", "history", "--partition", 0, "--message", "1")
         until(lambda: states(cluster)[0].get("local_start") == ends[PLACES[0]] + 1, "uploads go on")
-        commands.output(cluster.binary, "tier", "verify", *flags)
+        command(cluster, "tier", "verify", *flags)
         return logs
 
     def require_fenced(self, old: Any) -> None:

@@ -50,7 +50,8 @@ pub struct RestoreArgs {
     /// Leave out most records before this time, except in compacted topics.
     #[arg(long, value_name = "TIME", requires = "until")]
     since: Option<Moment>,
-    /// Copy only this topic, into a cluster that need not be empty. May be repeated.
+    /// Copy only this topic, into a cluster that need not be empty. Without --prefix, its groups get their
+    /// offsets back. May be repeated.
     #[arg(long = "topic", value_name = "NAME", requires = "until")]
     topics: Vec<String>,
     /// Put this before the names of those topics.
@@ -256,6 +257,7 @@ fn show(
     let mut text = table(report);
     for (label, names) in [
         ("Empty, because they were not tiered", &report.empty_topics),
+        ("Waiting for archived objects", &report.waiting_topics),
         ("Paused until `highwater mirror resume`", &report.mirrors),
     ] {
         if !names.is_empty() {
@@ -326,7 +328,8 @@ fn document(report: &Report, is_done: bool) -> serde_json::Value {
     });
     json!({
         "restored": is_done, "partitions": Vec::from_iter(rows), "groups": report.groups,
-        "empty_topics": report.empty_topics, "warnings": report.warnings,
+        "empty_topics": report.empty_topics, "waiting_topics": report.waiting_topics,
+        "warnings": report.warnings,
         "problems": report.problems, "losses": report.losses, "unchecked": report.unchecked,
         "mirrors": report.mirrors, "not_restored": report.not_restored,
         "checkpoint_timestamp": report.checkpoint_ms, "owner_timestamp": report.written_ms,

@@ -12,6 +12,7 @@ use highwater_base::record_batch::{
 use highwater_base::{BatchHeader, Offset};
 use highwater_store::{LogId, Store};
 
+use crate::host::cache::Miss;
 use crate::host::leader::Coverage;
 use crate::host::{Output, Records, Role, Tiering};
 
@@ -19,6 +20,9 @@ use crate::host::{Output, Records, Role, Tiering};
 const FROM_BUCKET: i32 = -2;
 /// Of a compacted log, in one round of replication.
 const COPIED_BYTES: usize = 256 << 10;
+/// The problem of a compacted log whose copy waits for an operator.
+const UNREADABLE_BACKUP: &str = "an object of the backup is archived, missing or corrupt; `highwater tier \
+     verify` names it, and the copy goes on once it is back";
 
 /// Whether a local batch stands for uploaded ones, although its checksum differs.
 pub(super) fn is_from_bucket(header: &BatchHeader) -> bool {
@@ -153,8 +157,20 @@ impl Tiering {
             }
             return;
         };
-        // The read has reported a failure, and the next check tries again.
-        let Ok(records) = self.read(log, next.from..target, COPIED_BYTES) else {
+        let read = self.read(log, next.from..target, COPIED_BYTES);
+        if let Some(leader) = self.work.logs.leader_mut(log) {
+            match read {
+                Ok(_) => drop(
+                    leader
+                        .problem
+                        .take_if(|problem| problem == UNREADABLE_BACKUP),
+                ),
+                Err(Miss::Lost) => leader.problem = Some(UNREADABLE_BACKUP.to_owned()),
+                Err(Miss::Pending) => {}
+            }
+        }
+        // The read has logged a failure, and the next check tries again.
+        let Ok(records) = read else {
             return;
         };
         let first = batches_in(records.bytes.bytes())
