@@ -123,6 +123,7 @@ def fill(broker):
     command(broker, "consume", "trades", "--group", "desk", *read)
     flags = ["--partition", "0", "--before", str(START), "--yes"]
     command(broker, "topic", "delete-records", "trades", *flags)
+    command(broker, "group", "reset-offsets", "left", "--topic=gone", "--to-earliest", "--execute")
     command(broker, "topic", "delete", "gone", "--yes")
     connection.close()
     return producer.last, offset

@@ -48,6 +48,8 @@ pub struct Coordinator {
     pub memory: GroupMemory,
     /// While a request is handled that may add to its group.
     pub(crate) requester: Option<Requester>,
+    /// Offsets of restored topics that wait until their groups' partitions are loaded.
+    pub(crate) revived: Vec<crate::revival::SavedOffset>,
 }
 
 impl Coordinator {
@@ -65,6 +67,7 @@ impl Coordinator {
             open: BTreeSet::new(),
             sweep: Sweep::default(),
             requester: None,
+            revived: Vec::new(),
         }
     }
 

@@ -32,6 +32,7 @@ mod port;
 mod rebalance;
 mod record_key;
 mod request;
+mod revival;
 mod share;
 mod slot;
 mod snapshot;
@@ -72,6 +73,7 @@ pub use request::{
     CommitRequest, CommittedOffset, GroupRequest, JoinRequest, LeavingMember, MemberIdentity,
     Origin, Protocol, SyncRequest,
 };
+pub use revival::SavedOffset;
 pub use share::call::{PermitRequest, QueueCall};
 pub use share::keeping::{ShareCommand, ShareStates, partition_of as delivery_partition};
 pub use share::redelivery::{Backoff, Company, Halt};

@@ -117,6 +117,7 @@ impl Coordinator {
             });
         }
         self.restore_loaded_consumers(now, partition, out);
+        self.commit_revived(now, partition, out);
         self.sweep.start(now);
         self.count_memory();
     }

@@ -242,6 +242,11 @@ impl<C: Coordinator> Host<C> {
         self.coordinator.step(now, input, &mut self.outputs);
     }
 
+    /// The state machine, to prepare before the core starts. A later change would skip its outputs.
+    pub fn coordinator_mut(&mut self) -> &mut C {
+        &mut self.coordinator
+    }
+
     /// The state machine, to look at.
     pub fn coordinator(&self) -> &C {
         &self.coordinator

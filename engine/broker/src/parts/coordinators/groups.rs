@@ -3,6 +3,7 @@
 pub mod ask;
 #[cfg(test)]
 mod damage_tests;
+pub mod saved_offsets;
 #[cfg(test)]
 mod slice_tests;
 #[cfg(test)]

@@ -10,6 +10,7 @@ use highwater_meta::{Image, MetadataRecord};
 
 use super::set_aside::{can_join, entries, holds_files};
 use crate::base::quarantine::{Entry, Note, Reason};
+use crate::parts::coordinators::groups::saved_offsets;
 
 /// Longest note that is read.
 const NOTE_BYTES_MAX: usize = 1 << 20;
@@ -55,6 +56,7 @@ pub fn put_back(
     let path = restoring.note_path();
     let written = disk.write_whole(&path, &note.encode());
     written.map_err(at(&path))?;
+    saved_offsets::move_files(disk, entry, restoring).map_err(at(&entry.path()))?;
     if is_empty {
         disk.rename(&from, &to).map_err(at(&from))?;
     } else {
