@@ -355,6 +355,12 @@ class Directory:
         content.check(holds and isinstance(note["topic"], str), 0, f"no note: {note}")
         content.note(0, len(content.data), "topic note")
 
+    def read_saved_offsets(self, content, _):
+        rows = json.loads(content.data)
+        holds = all(set(row) == {"group", "partition", "offset", "metadata"} for row in rows)
+        content.check(bool(rows) and holds, 0, f"no saved offsets: {rows}")
+        content.note(0, len(content.data), "saved offsets")
+
     def read_unfinished_file(self, content, _):
         self.leftovers.append(content.name)
         content.note(0, len(content.data), "unfinished")

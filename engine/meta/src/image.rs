@@ -6,6 +6,7 @@
 
 pub mod archive;
 pub mod delegations;
+mod exposure;
 pub mod mirrors;
 mod mode;
 mod names;

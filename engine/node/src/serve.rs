@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use highwater_base::CoreId;
 use highwater_base::disk::BootDisk;
 use highwater_broker::cluster::copying::COPY_PATH;
 use highwater_broker::cluster::start::check_directory;
-use highwater_broker::identity::NodeIdentity;
+use highwater_broker::identity::{NodeIdentity, NodeSecurity};
 use highwater_broker::memory_budget::{self, MemoryBudget};
 use highwater_gossip::discovery::Voter;
 use highwater_meta::config::cluster::peer_address;
@@ -16,19 +16,23 @@ use highwater_meta::config::{Advertise, IoDriverChoice, NodeConfig};
 use highwater_ops::access::OpsSecurity;
 use highwater_ops::{Endpoint, MemoryPool, Node, NodeFacts};
 use highwater_port::MemoryLimit;
-use highwater_reactor::{DiskProbe, Ending, OsBootDisk, Pulse, ReactorConfig, confine_helpers};
+use highwater_reactor::{
+    DirLock, DiskProbe, Ending, OsBootDisk, Pulse, ReactorConfig, confine_helpers,
+};
 use highwater_store::{Superblock, SuperblockError};
 
 use crate::boot::{self, BootError, Membership, ShardFactory};
 use crate::cluster_file::{self, ClusterFile};
+use crate::console_token::ConsoleToken;
 use crate::cpus::CpuChoice;
 use crate::journal_dir::{JournalDir, warn_of_little_space};
+use crate::known_directories::KnownDirectories;
 use crate::ops::{Shards, process_figures};
 use crate::own_address::OwnAddress;
 use crate::quarantine_count::quarantine_source;
 use crate::security::{Material, private_files};
 use crate::systemd::Supervisor;
-use crate::{barrier, configuration, discovery, formatting, spares};
+use crate::{barrier, configuration, discovery, formatting, protections_file, spares};
 
 /// Runs a node until a signal stops it. `pulse` is what its watchdog looks at, where it has one. `ready` is
 /// called once all cores run: clients can connect then, but not to a node that has yet to join its cluster.
@@ -42,11 +46,13 @@ pub fn serve(
     ready: impl FnOnce(SocketAddr, Option<&str>) + Send,
 ) -> Result<Ending, BootError> {
     let supervisor = &prepare_process()?;
+    let directories = &KnownDirectories::new(&config);
     let (mut config, cpus) = fit_machine(&config)?;
     let _helpers = cpus.pinned.as_ref().and_then(confine_helpers);
     let material = Material::load(&config).map_err(BootError)?;
-    let _lock = highwater_reactor::lock_data_dir(&config.data_dir).map_err(BootError::of)?;
-    let ControlFlow::Continue(places) = identify(&mut config, &material, supervisor)? else {
+    let _lock = lock_directory(&config, directories)?;
+    let ControlFlow::Continue(places) = identify(&mut config, &material, supervisor, directories)?
+    else {
         return Ok(Ending::ForGood);
     };
     let (is_cluster, for_nodes) = (places.is_some(), places.as_ref().map(|it| it.0));
@@ -56,22 +62,12 @@ pub fn serve(
     let security = material.start(&mut config, &bound).map_err(BootError)?;
     let (probe, journal, mut disk, superblock) = open_data_dir(&config, cpus.cores)?;
     let (config, running) = (Arc::new(config), Arc::default());
-    let mut identity = NodeIdentity {
-        bucket: crate::bucket::start(&config, cpus.cores, Arc::clone(&running))?,
-        client_state: Default::default(),
-        store_totals: Default::default(),
-        log_levels: Arc::new(crate::logging::levels()),
-        has_mirrors: Default::default(),
-        cluster_id: superblock.cluster_id,
-        advertised: security.advertised,
-        security: Arc::new(security.node),
-        config: Arc::clone(&config),
-        cores: cpus.cores,
-        volume: highwater_reactor::watch_volume(&config.data_dir).map_err(BootError::of)?,
-    };
+    let clients = (security.advertised, security.node);
+    let mut identity = node_identity(&config, cpus.cores, &superblock, clients, &running)?;
     let (node, endpoint) = start_endpoint(&mut identity, security.ops, superblock.runs())?;
     let metrics = endpoint.as_ref().map(Endpoint::address);
-    let ready_line = ready_line(&config, cpus.cores, listen, metrics);
+    let token = ConsoleToken::create(&config);
+    let ready_line = ready_line(&config, cpus.cores, listen, metrics, token.as_ref());
     let membership = places.map(|(address, founders)| Membership {
         founders,
         address,
@@ -81,12 +77,15 @@ pub fn serve(
     let factory = ShardFactory::new(
         identity, &mut disk, &probe, &journal, superblock, membership,
     )?;
+    protections_file::write(&config, &mut disk, is_cluster)?;
+    directories.remember(&config);
     let reactor = ReactorConfig {
         pulse,
         security: security.transport,
         ..boot::reactor_config(&config, &probe, &journal, &cpus, &factory.limits)
     };
-    crate::ops::start_console(&config, security.sso, &node, &running).map_err(BootError::of)?;
+    crate::ops::start_console(&config, security.sso, token.as_ref(), &node, &running)
+        .map_err(BootError::of)?;
     let ending = highwater_reactor::run(
         reactor,
         addresses,
@@ -112,6 +111,44 @@ fn prepare_process() -> Result<Supervisor, BootError> {
     highwater_reactor::hold_signals();
     private_files::restrict_new();
     Supervisor::start().map_err(BootError::of)
+}
+
+/// Starts the threads of the bucket and the watch of the volume, which all cores share. `clients` has the
+/// advertised address and the listeners.
+fn node_identity(
+    config: &Arc<NodeConfig>,
+    cores: usize,
+    superblock: &Superblock,
+    clients: ((String, u16), NodeSecurity),
+    running: &Arc<OnceLock<Shards>>,
+) -> Result<NodeIdentity, BootError> {
+    let (advertised, security) = clients;
+    Ok(NodeIdentity {
+        bucket: crate::bucket::start(config, cores, Arc::clone(running))?,
+        directory: Some(crate::directory_thread::start(&config.data_dir, running)?),
+        client_state: Default::default(),
+        store_totals: Default::default(),
+        log_levels: Arc::new(crate::logging::levels()),
+        has_mirrors: Default::default(),
+        cluster_id: superblock.cluster_id,
+        advertised,
+        security: Arc::new(security),
+        config: Arc::clone(config),
+        cores,
+        volume: highwater_reactor::watch_volume(&config.data_dir).map_err(BootError::of)?,
+    })
+}
+
+/// Creates the data directory if it is absent, and locks it.
+fn lock_directory(
+    config: &NodeConfig,
+    directories: &KnownDirectories,
+) -> Result<DirLock, BootError> {
+    // A node with seeds is checked once it knows its address.
+    if config.seeds.is_empty() {
+        directories.check(config)?;
+    }
+    highwater_reactor::lock_data_dir(&config.data_dir).map_err(BootError::of)
 }
 
 /// Formats an empty directory.
@@ -178,15 +215,17 @@ fn identify(
     config: &mut NodeConfig,
     material: &Material,
     supervisor: &Supervisor,
+    directories: &KnownDirectories,
 ) -> Result<ControlFlow<(), Option<Places>>, BootError> {
     let (mut disk, mut discovered) = (OsBootDisk::new(&config.data_dir, false), None);
     spares::restore(&mut disk)?;
+    protections_file::check(config)?;
     if !config.seeds.is_empty() {
         if config.origins.contains_key("node_id") {
             material.check_member(config).map_err(BootError)?;
         }
         let _probes = start_probes(config, material)?;
-        discovered = discovery::run(config, material, supervisor)?;
+        discovered = discovery::run(config, material, supervisor, directories)?;
         if discovered.is_none() {
             return Ok(ControlFlow::Break(()));
         }
@@ -292,8 +331,7 @@ fn start_endpoint(
 fn start_probes(config: &NodeConfig, material: &Material) -> Result<Option<Endpoint>, BootError> {
     let security = OpsSecurity {
         tls: material.endpoint_keys(),
-        is_restricted: Arc::new(config.ops_login.into()),
-        ..OpsSecurity::default()
+        ..crate::ops::security_of(config, [])
     };
     let facts = NodeFacts {
         security,
@@ -413,16 +451,9 @@ fn ready_line(
     cores: usize,
     address: SocketAddr,
     ops: Option<SocketAddr>,
+    token: Option<&ConsoleToken>,
 ) -> String {
-    let ops = ops.map_or_else(String::new, |ops| {
-        let scheme = if config.ops_tls { "https" } else { "http" };
-        let console = if config.ops_console == "off" {
-            String::new()
-        } else {
-            format!(", console on {scheme}://{ops}/")
-        };
-        format!("{console}, metrics on {scheme}://{ops}/metrics")
-    });
+    let ops = ops.map_or_else(String::new, |ops| crate::ops::urls(config, ops, token));
     let mode = match config.advertise {
         Advertise::Node => "",
         Advertise::Core => ", direct ports follow",

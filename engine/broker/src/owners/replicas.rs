@@ -237,6 +237,9 @@ impl Replicas {
         if let Some(entry) = quarantine.filter(|_| has_data) {
             write_note(cx, topic, entry);
         }
+        if let Some(entry) = quarantine {
+            crate::parts::coordinators::groups::saved_offsets::save(cx, &topic.name, entry);
+        }
         cx.notify(Event::Metadata(MetadataEvent::TopicEnded(&topic.name)));
     }
 
@@ -258,6 +261,10 @@ impl Replicas {
     /// This member has the current metadata now. A topic that it still lacks was deleted while the node was
     /// away, unless the cluster has lost metadata.
     fn quarantine_unknown_topics(&mut self, cx: &mut Context<'_>) {
+        let is_gone = |(_, id): &(String, TopicId)| cx.core.image.topic(*id).is_none();
+        if self.unknown_topics.iter().any(is_gone) {
+            crate::owners::erasure::wipe_journals(cx);
+        }
         for (name, topic_id) in self.unknown_topics.drain(..) {
             if cx.core.image.topic(topic_id).is_none() {
                 let entry = Entry {

@@ -42,6 +42,7 @@ use crate::owners::metadata::controller::NodeMetadata;
 use crate::owners::metadata::log::MetadataLog;
 use crate::owners::replicas::{follow_expirations, lead};
 use crate::owners::scrubbing;
+use crate::parts::coordinators::groups::saved_offsets;
 use crate::policies::guards::restored_ends;
 use crate::shard::{Shard, ShardParts};
 
@@ -327,7 +328,9 @@ impl BootFacts<'_> {
         restored: &[TopicId],
     ) -> Result<Shard, String> {
         crate::owners::tiering::defer_writes(&mut shard.core, self.now, self.ledgers);
+        crate::owners::erasure::resume_wipe(&mut shard.core, boot);
         restored_ends::recover(&shard.core, &mut shard.policies.guards, boot, restored)?;
+        saved_offsets::revive(&shard.core, &mut shard.coordinators.groups, boot, restored)?;
         Ok(shard)
     }
 

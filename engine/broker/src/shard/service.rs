@@ -361,7 +361,7 @@ impl Service for Shard {
         self.begin(now, work::of_message(&message, &self.core.jobs));
         let Message::Ops(question) = message else {
             assert!(
-                matches!(message, Message::Bucket(_)),
+                matches!(message, Message::Bucket(_) | Message::Erasure(_)),
                 "{message:?} comes from no other thread"
             );
             return self.on_message(now, self.core.id, message, out);

@@ -41,6 +41,8 @@ const METADATA_VOTERS: &str = "metadata.voters";
 pub(crate) const PEER_ADDRESS: &str = "peer.address";
 pub(crate) const PEER_TLS: &str = "peer.tls";
 pub(crate) const LISTENERS: &str = "listeners";
+/// Published by a node that authenticates clients, which closes the endpoints of all nodes.
+pub(crate) const HAS_LOGINS: &str = "has.logins";
 /// The [`fingerprint`] of each of the first [`SUPER_USERS_MAX`] super users, because names can be long.
 pub(crate) const SUPER_USERS: &str = "super.users";
 const SUPER_USERS_MAX: usize = 100;
@@ -174,12 +176,16 @@ impl SharedSettings {
                 .map(|it| fingerprint(it));
             self.own.insert(SUPER_USERS, Vec::from_iter(all).join(","));
         }
+        self.own.extend(node.published_protections());
         if node.peer_tls != "off" {
             self.own.insert(PEER_TLS, node.peer_tls.clone());
         }
         if !node.listener.is_empty() {
             self.own
                 .insert(LISTENERS, node.advertised_listeners.clone());
+        }
+        if node.has_logins() {
+            self.own.insert(HAS_LOGINS, true.to_string());
         }
         if !node.peer_address.is_empty() {
             self.own.insert(PEER_ADDRESS, node.peer_address.clone());
