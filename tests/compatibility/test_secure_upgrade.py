@@ -21,7 +21,7 @@ def test_a_standalone_node_is_not_opened_by_its_upgrade(args: Namespace, path: P
         site.admin("topic", "create", "t")
         site.admin("produce", "t", "-m", "secret")
         node.stop()
-        refused_start(args.binary, node.data_dir, "was secured", "allow_anonymous")
+        refused_start(args.binary, node.data_dir, "has users or ACLs", "allow_anonymous")
 
         node.binary = args.binary
         node.start_again()
@@ -33,7 +33,7 @@ def test_a_node_that_was_secured_during_a_downgrade(args: Namespace, path: Path)
     Highwater(args.binary, path / "1", cores=1).stop()
     with SecureNode(site, cores=1):
         site.admin("topic", "create", "t")
-    refused_start(args.binary, path / "1", "was secured")
+    refused_start(args.binary, path / "1", "has users or ACLs")
 
 
 def test_a_secure_cluster_upgrades_and_goes_back(args: Namespace, path: Path) -> None:

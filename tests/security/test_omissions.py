@@ -11,7 +11,9 @@ from kit.secure import SecureCluster, SecureNode, Site
 
 pytestmark = pytest.mark.middle
 
-OPENING = ["allow_anonymous=true", "authorization_mode=off", "peer_tls=off", "ops_tls=false"]
+OPENING = [
+    "allow_anonymous=true", "authorization_mode=off", "peer_tls=off", "ops_tls=false", "super_users=",
+]
 IMAGE = {"HIGHWATER_IMAGE_LISTEN": "127.0.0.1:0"}
 
 
@@ -59,6 +61,31 @@ def test_the_metadata_stands_in_for_a_lost_or_corrupt_record(args: Namespace, pa
     refused_start(args.binary, data_dir, "was secured", "allow_anonymous")
     (data_dir / "protections.toml").unlink()
     refused_start(args.binary, data_dir, "was secured", "allow_anonymous")
+
+
+def test_super_users_are_remembered_without_acls(args: Namespace, data_dir: Path) -> None:
+    with Highwater(args.binary, data_dir, cores=1, sets=["super_users=User:admin"]) as node:
+        commands.output(args.binary, "topic", "create", "t", address=node.address)
+    refused_start(args.binary, data_dir, 'omits super_users = ["User:admin"]. ')
+    (data_dir / "protections.toml").unlink()
+    refused_start(args.binary, data_dir, "omits super_users. ")
+    Highwater(args.binary, data_dir, cores=1, sets=["super_users="]).stop()
+
+
+def test_a_user_does_not_prove_that_a_node_was_secured(args: Namespace, data_dir: Path) -> None:
+    with Highwater(args.binary, data_dir, cores=1) as node:
+        commands.output(args.binary, "user", "create", "bob", "--generate", address=node.address)
+    (data_dir / "protections.toml").unlink()
+    refused_start(args.binary, data_dir, "has users or ACLs, but no record of whether", "allow_anonymous")
+
+
+def test_only_an_open_node_starts_without_storing_its_record(args: Namespace, data_dir: Path) -> None:
+    Highwater(args.binary, data_dir, cores=1).stop()
+    # No file can replace a directory.
+    (data_dir / "protections.toml").unlink()
+    (data_dir / "protections.toml").mkdir()
+    refused_start(args.binary, data_dir, "cannot store", sets=["super_users=User:admin"])
+    Highwater(args.binary, data_dir, cores=1).stop()
 
 
 def test_no_member_starts_without_its_file(args: Namespace, path: Path) -> None:

@@ -1,5 +1,7 @@
 """If clients need credentials, so do peers, and so do the clients of a node that joins."""
 
+import json
+import re
 from argparse import Namespace
 from pathlib import Path
 
@@ -93,15 +95,44 @@ def test_a_node_joins_only_with_the_protections_of_the_others(args: Namespace, p
         assert cluster.members() == [1, 2, 3, 4]
 
 
+@pytest.mark.middle
+@pytest.mark.parametrize("founder", [1, 3])
+def test_a_founder_without_logins_never_serves(args: Namespace, path: Path, founder: int) -> None:
+    cluster = LoginsCluster(args, path)
+    with cluster.nodes as nodes:
+        for node in NODES:
+            nodes.begin(node, OPEN_ON_PURPOSE, *(() if node == founder else cluster.logins(node)))
+        assert "allow_anonymous" in refusal(nodes[founder])
+        for node in set(NODES) - {founder}:
+            nodes[node].logs("ready on")
+
+        # The founder may have registered and published its settings. That does not count as serving.
+        assert "allow_anonymous" in refusal(nodes.begin(founder, OPEN_ON_PURPOSE))
+        nodes.begin(founder, OPEN_ON_PURPOSE, *cluster.logins(founder)).logs("ready on")
+
+
 @pytest.mark.gate
 def test_a_member_without_logins_is_critical(args: Namespace, path: Path) -> None:
     cluster = LoginsCluster(args, path)
     with cluster.nodes as nodes:
         cluster.start(OPEN_ON_PURPOSE, with_logins=False)
+        nodes.run("topic", "create", "t", "-p", 3)
+        (password,) = re.findall(r"Password: (\S+)", nodes.run("user", "create", "bob", "--generate"))
+        (path / "bob").write_text(
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n"
+            f"sasl.username=bob\nsasl.password={password}\n"
+        )
         cluster.restart(1, *cluster.logins(1), OPEN_ON_PURPOSE, "--set=listen=")
 
-        def status() -> str:
-            words = ("cluster", "status", "--json")
-            return commands.run(args.binary, *words, address=nodes[2].address).stdout
+        def status(address: str, *words: object) -> str:
+            return commands.run(args.binary, "cluster", "status", "--json", *words, address=address).stdout
 
-        until(lambda: "listeners-open" in status(), status)
+        until(lambda: "listeners-open" in status(nodes[2].address), lambda: status(nodes[2].address))
+
+        # The secure listener leads only to node 1, which has to report the other nodes.
+        secure = (f"{host_of(1)}:{cluster.port}", "--command-config", path / "bob")
+        until(lambda: "listeners-open" in status(*secure), lambda: status(*secure))
+        report = status(*secure)
+        causes = {it["name"]: it["cause"] for it in json.loads(report)["conditions"]}
+        assert "2, 3" in causes["listeners-open"] and "listener-missing" in causes, causes
+        assert "never joined" not in report and "partition recover" not in report, report

@@ -13,7 +13,7 @@ use highwater_client::driver::on_tokio::Client;
 use highwater_client::metadata::{MetadataAnswer, PartitionMetadata};
 use highwater_health::{Condition, NodeOverview, Overview, Severity, Tally, Verdict, names};
 
-use crate::output::{BAD, WARNING};
+use crate::output::{BAD, WARNING, listed};
 use crate::topic;
 
 /// The first pause between two requests for a node's conditions. It doubles up to the second.
@@ -114,6 +114,33 @@ fn overview(cluster: &ClusterDescription, replicas: &Replicas) -> Overview {
     }
 }
 
+/// Adds the nodes that lack the client's listener. The metadata shows no leader for the partitions that
+/// they lead, which is no reason to recover those.
+fn explain_unlisted(unlisted: &[i32], conditions: &mut Vec<Condition>) {
+    if unlisted.is_empty() {
+        return;
+    }
+
+    for condition in conditions
+        .iter_mut()
+        .filter(|it| it.name == names::UNAVAILABLE)
+    {
+        "Their leaders may be the nodes that lack this listener.".clone_into(&mut condition.remedy);
+    }
+    let cause = format!(
+        "Nodes that lack the listener of this connection: {}. Its clients cannot reach them, and their \
+         conditions are unknown.",
+        listed(unlisted)
+    );
+    let remedy = "Give all nodes the same listeners (docs/security.md).";
+    conditions.push(Condition::new(
+        "listener-missing",
+        Severity::Critical,
+        cause,
+        remedy,
+    ));
+}
+
 async fn evaluation(client: &Client, broker: i32) -> Result<NodeHealth, ClientError> {
     let (mut call, mut pause) = (DescribeHealth::default(), POLL.0);
     loop {
@@ -210,7 +237,8 @@ pub(crate) async fn complete(
     mut verdict: Verdict,
     timeout: Duration,
 ) -> Verdict {
-    let of_metadata = overview(cluster, replicas).conditions();
+    let mut of_metadata = overview(cluster, replicas).conditions();
+    explain_unlisted(&cluster.unlisted, &mut of_metadata);
 
     // A script that has just seen a node return must not fail on what another node has not heard yet.
     if of_metadata.is_empty() && verdict.faults().any(|it| HEARSAY.contains(&&it.name[..])) {
@@ -273,6 +301,7 @@ mod tests {
             cluster_id: "c".to_owned(),
             controller_id: Some(1),
             brokers: vec![broker(1, false), broker(2, false)],
+            unlisted: Vec::new(),
         };
         assert_eq!(findings(&cluster, &replicas), "");
 
@@ -307,6 +336,7 @@ mod tests {
             cluster_id: "c".to_owned(),
             controller_id: Some(1),
             brokers: vec![broker(1, false), broker(2, false)],
+            unlisted: Vec::new(),
         };
         cluster.brokers[1].port = cluster.brokers[0].port;
         let shared = "Nodes 1 and 2 both advertise h:9091";

@@ -30,6 +30,9 @@ struct ProtectionsFile {
     /// Whether that run was one of a cluster's member.
     is_member: bool,
     protections: Protections,
+    /// `protections`, and those that the run may have had. Empty if the file is current.
+    #[serde(skip)]
+    assumed: Protections,
 }
 
 /// `None` if the directory has no such file, or one that cannot be read.
@@ -66,6 +69,8 @@ fn last_startup(config: &NodeConfig, disk: &OsBootDisk) -> ProtectionsFile {
     let image = StoredMetadata::read(disk, superblock.node_id).image;
     if !mutant("N03") {
         image.infer_protections(config, &mut last.protections);
+        last.assumed = last.protections.clone();
+        image.assume_protections(config, &mut last.assumed);
     }
     // The spare shows a member that has set its metadata log aside, to copy it again.
     last.is_member |= image.cluster.node(superblock.node_id).is_some()
@@ -80,14 +85,18 @@ fn last_startup(config: &NodeConfig, disk: &OsBootDisk) -> ProtectionsFile {
 pub(crate) fn check(config: &NodeConfig) -> Result<(), BootError> {
     let disk = OsBootDisk::new(&config.data_dir, false);
     let last = last_startup(config, &disk);
-    if let Some(omissions) = config
-        .omissions(&last.protections)
-        .filter(|_| !mutant("N02"))
-    {
+    let (known, assumed) = (
+        config.omissions(&last.protections),
+        config.omissions(&last.assumed),
+    );
+    let history = if known.is_some() {
+        "was secured, but"
+    } else {
+        "has users or ACLs, but no record of whether its last startup was secured. If it was,"
+    };
+    if let Some(omissions) = assumed.or(known).filter(|_| !mutant("N02")) {
         let directory = config.data_dir.display();
-        return Err(BootError(format!(
-            "{directory} was secured, but {omissions}"
-        )));
+        return Err(BootError(format!("{directory} {history} {omissions}")));
     }
 
     // A member that has served keeps running with an open peer port, and reports a critical condition.
@@ -98,6 +107,13 @@ pub(crate) fn check(config: &NodeConfig) -> Result<(), BootError> {
         config.check_new_member().map_err(BootError::of)?;
     }
     Ok(())
+}
+
+/// Whether the file exists and is older than the last run, as after a run of an earlier release.
+pub(crate) fn is_outdated(config: &NodeConfig) -> bool {
+    let superblock = Superblock::open(&OsBootDisk::new(&config.data_dir, false));
+    superblock
+        .is_ok_and(|superblock| read(config).is_some_and(|file| file.run < superblock.served_run))
 }
 
 /// Stores the protections of a run that has begun, and does not serve yet.
@@ -113,6 +129,7 @@ pub(crate) fn write(
         run: Superblock::open(disk).map_err(BootError::of)?.sequence,
         is_member,
         protections: config.protections(),
+        assumed: Protections::default(),
     };
     let text = toml::to_string(&file).map_err(BootError::of)?;
     let written = disk.write_whole(FILE, [HEADER, &text].concat().as_bytes());
@@ -120,15 +137,16 @@ pub(crate) fn write(
         return Ok(());
     };
 
-    // A node has to start on a full disk, so that its operator can delete records.
-    let is_known = read(config).is_none_or(|stored| stored.protections == file.protections);
-    if is_known {
+    // A node has to start on a full disk, so that its operator can delete records. The metadata log is no
+    // substitute for a missing file here, because the same disk may refuse the node's publication.
+    let stored = read(config).unwrap_or_default();
+    if stored.protections == file.protections {
         tracing::warn!(%error, "cannot write {FILE}; the next startup retries");
         return Ok(());
     }
     Err(BootError(format!(
-        "cannot store the changed security settings in {}: {error}; free some space, or start with the \
-         former settings",
+        "cannot store this startup's security settings in {}: {error}; free a few kilobytes, or check the \
+         permissions",
         config.data_dir.join(FILE).display()
     )))
 }

@@ -220,6 +220,7 @@ fn identify(
     let (mut disk, mut discovered) = (OsBootDisk::new(&config.data_dir, false), None);
     spares::restore(&mut disk)?;
     protections_file::check(config)?;
+    config.follows_earlier_release = protections_file::is_outdated(config);
     if !config.seeds.is_empty() {
         if config.origins.contains_key("node_id") {
             material.check_member(config).map_err(BootError)?;

@@ -20,7 +20,7 @@ pub(super) async fn findings(client: &Client, cluster: &ClusterDescription) -> V
     // Other brokers may not know the request.
     let voters = timeout(TIMEOUT, client.call(Target::Any, &DescribeVoters)).await;
     for (id, host, port) in voters.ok().and_then(Result::ok).unwrap_or_default() {
-        if !cluster.brokers.iter().any(|it| it.id == id) {
+        if !cluster.brokers.iter().any(|it| it.id == id) && !cluster.unlisted.contains(&id) {
             let cause = format!(
                 "Node {id} ({host}:{port}) is a metadata voter but has never joined, so the cluster \
                  survives one failure less."

@@ -36,6 +36,8 @@ pub struct ClusterDescription {
     pub controller_id: Option<i32>,
     /// Ascending by id.
     pub brokers: Vec<DescribedBroker>,
+    /// The ids of the brokers that lack the listener of this connection. Only Highwater reports them.
+    pub unlisted: Vec<i32>,
 }
 
 impl Call for DescribeCluster {
@@ -68,6 +70,7 @@ impl Call for DescribeCluster {
             cluster_id: response.cluster_id.to_string(),
             controller_id: Some(response.controller_id).filter(|id| *id >= 0),
             brokers,
+            unlisted: response.unlisted_brokers.iter().collect(),
         })
     }
 }

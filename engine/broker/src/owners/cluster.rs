@@ -4,6 +4,7 @@
 pub mod copying;
 pub(crate) mod discovery;
 pub(crate) mod doubts;
+mod founders;
 pub mod start;
 pub mod vote_file;
 mod votes;
@@ -21,6 +22,7 @@ use highwater_store::LogId;
 use highwater_store::segment::partition_directory;
 
 use self::copying::{COPY_TICKET, Copying};
+use self::founders::FounderWait;
 use self::start::ClusterStart;
 use self::votes::VoteWriter;
 use crate::base::shutdown::Stop;
@@ -36,6 +38,7 @@ pub struct Member {
     connections: BTreeSet<ConnectionId>,
     /// What core 0 reports once clients can connect. The node does not listen for them before.
     ready_line: Option<String>,
+    founders: FounderWait,
     votes: VoteWriter,
     pub(crate) beacons: discovery::Beacons,
     copying: Option<Copying>,
@@ -123,10 +126,15 @@ impl Member {
         }
     }
 
-    /// Acts on the state of the node's registration.
-    pub(crate) fn end_turn(&mut self, cx: &mut Context<'_>) {
+    /// Whether core 0 does not listen for clients yet.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.ready_line.is_some()
+    }
+
+    /// Acts on the state of the node's registration. Returns true when the node begins to serve clients.
+    pub(crate) fn end_turn(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(state) = cx.core.control().map(|control| control.state()) else {
-            return;
+            return false;
         };
         if let Some(copying) = &mut self.copying {
             copying.end_turn(cx);
@@ -134,13 +142,14 @@ impl Member {
         self.doubts_logged += doubts::log_elections(cx.core, self.doubts_logged);
 
         // A node asks to join once it has the current metadata, so this comes before it serves anyone.
-        let is_about_to_serve =
-            self.ready_line.is_some() && cx.core.control().is_some_and(|it| it.asks_to_join());
+        let is_about_to_serve = self.is_starting()
+            && cx.core.control().is_some_and(|it| it.asks_to_join())
+            && !self.founders.waits(cx.core, cx.now);
         if is_about_to_serve && let Some(why) = cx.core.image.joining_refusal(&cx.core.node.config)
         {
-            return cx
-                .out
+            cx.out
                 .fatal(format!("highwater: this node cannot join: {why}"));
+            return false;
         }
 
         match state {
@@ -167,13 +176,15 @@ impl Member {
             }
             MemberState::Joined(_) => {
                 // The other cores were sent the registration earlier, so they join before a client comes.
-                if let Some(line) = self.ready_line.take() {
+                if let Some(line) = self.ready_line.take_if(|_| is_about_to_serve) {
                     cx.out.listen();
                     cx.out.report(line);
+                    return true;
                 }
             }
             MemberState::Joining => {}
         }
+        false
     }
 }
 
@@ -186,6 +197,7 @@ pub(crate) fn exposure(core: &Core) -> Exposure {
     Exposure {
         peer_port: image.exposes_peer_port(config),
         listeners: image.exposes_listeners(config),
+        open_members: image.open_members(config),
         omitted_keys: image.omitted_protections(config),
     }
 }

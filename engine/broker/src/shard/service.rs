@@ -577,7 +577,9 @@ impl Shard {
         self.split(now, out).1.notify(Event::Confirm);
         self.replicate(now, out, |replicator, step| replicator.end_turn(step));
         let (owners, mut cx) = self.split(now, out);
-        owners.member.end_turn(&mut cx);
+        if owners.member.end_turn(&mut cx) {
+            owners.metadata.changes.publish_serving(&mut cx);
+        }
         owners.routing.ping(&mut cx);
         self.replicate(now, out, |replicator, step| replicator.send_frames(step));
         let (owners, mut cx) = self.split(now, out);

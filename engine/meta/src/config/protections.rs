@@ -16,9 +16,13 @@ use super::node::{ConfigError, NodeConfig};
 use super::ops_login::OpsLogin;
 use super::shared::fingerprint;
 
-/// Published by a node with a listener that needs credentials: [`ALL_LISTENERS`], or `some`.
+/// Published: which listeners need credentials, as [`ALL_LISTENERS`], `some` or [`NO_LISTENER`]. An open
+/// node with `allow_anonymous` publishes no value, and neither does release 0.4.0.
 pub(crate) const LOGINS: &str = "logins";
 pub(crate) const ALL_LISTENERS: &str = "all";
+pub(crate) const NO_LISTENER: &str = "none";
+/// Published by a new member until it has passed the comparison with its cluster.
+pub(crate) const IS_NEW: &str = "is.new";
 /// Published: the [`fingerprint`] of each key of [`Protections::settings`], because keys can be long.
 pub(crate) const PROTECTED_KEYS: &str = "protected.keys";
 
@@ -32,7 +36,7 @@ pub struct Protections {
     pub logins: bool,
     /// Some listener had TLS.
     pub tls: bool,
-    /// The values that were stricter than their defaults, by key.
+    /// The values that were stricter than their defaults, by key. `Null` stands for an unknown value.
     pub settings: BTreeMap<String, Value>,
 }
 
@@ -80,7 +84,10 @@ impl fmt::Display for Omissions {
             opening.push("allow_anonymous = true".to_owned());
         }
         for (key, former, default) in &self.settings {
-            missing.push(format!("{key} = {former}"));
+            missing.push(match former {
+                Value::Null => key.clone(),
+                former => format!("{key} = {former}"),
+            });
             opening.push(format!("{key} = {default}"));
         }
         write!(
@@ -139,6 +146,8 @@ impl NodeConfig {
             Guard::new("authorization_mode", &self.authorization_mode, "off"),
             Guard::new("peer_tls", &self.peer_tls, "off"),
             Guard::new("audit_log_file", &self.audit_log_file, ""),
+            // Without super users, others may change their passwords and lower a retention floor.
+            Guard::new("super_users", &self.super_users, [""; 0]),
         ];
         if !self.audit_log_file.is_empty() {
             let size_mb = self.audit_log_mb;
@@ -313,6 +322,8 @@ impl NodeConfig {
             let is_any_open = self.listeners().any(|(_, listener)| listener.is_open());
             let listeners = if is_any_open { "some" } else { ALL_LISTENERS };
             pairs.push((LOGINS, listeners.to_owned()));
+        } else if !self.allow_anonymous {
+            pairs.push((LOGINS, NO_LISTENER.to_owned()));
         }
 
         let settings = self.protections().settings;

@@ -17,6 +17,8 @@ pub struct Exposure {
     pub peer_port: bool,
     /// All clients of another node need credentials, and none of this node does.
     pub listeners: bool,
+    /// The nodes that need credentials from no client, while this node needs them from all.
+    pub open_members: Vec<i32>,
     /// The security settings that all other nodes have, and that this node omits.
     pub omitted_keys: Vec<String>,
 }
@@ -53,12 +55,13 @@ pub(super) const RULES: &[Rule] = &[
     rule(
         "listeners-open",
         Critical,
-        "Give it the listeners of the other nodes (docs/security.md).",
+        "Give all nodes the same listeners (docs/security.md).",
         |it| {
-            when(
-                it.now.cores.first()?.exposure.listeners,
-                "Other nodes need credentials from all clients, but this one needs them from none.",
-            )
+            let exposure = &it.now.cores.first()?.exposure;
+            let own =
+                "Other nodes need credentials from all clients, but this one needs them from none.";
+            let others = "All its clients need credentials, but these nodes serve anyone";
+            when(exposure.listeners, own).or_else(|| listed(others, &exposure.open_members))
         },
     ),
     // The rolling restart that adds a setting passes through this state.

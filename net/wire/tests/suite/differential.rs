@@ -10,7 +10,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, Message};
 use crate::support::{Sample, for_each_api, samples};
 
 /// Tagged fields of our own (numbers from 10000 on): others keep them as bytes without a name.
-const OURS: [&str; 29] = [
+const OURS: [&str; 30] = [
     "restorable_records",
     "conflicting_records",
     "expected_offset",
@@ -28,6 +28,7 @@ const OURS: [&str; 29] = [
     "from_offset",
     "to_offset",
     "gone_since_ms",
+    "unlisted_brokers",
     "elected_partition",
     "elected_epoch",
     "elected_at_ms",

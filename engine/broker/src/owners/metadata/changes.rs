@@ -223,6 +223,12 @@ impl Changes {
         }
     }
 
+    /// Publishes that this member serves clients, so that its later startups are not those of a new node.
+    pub(crate) fn publish_serving(&mut self, cx: &mut Context<'_>) {
+        self.publication.is_serving = true;
+        self.publish_settings(cx);
+    }
+
     /// In a cluster: reports loads to the controller, if that is due.
     pub(crate) fn report_loads(&mut self, cx: &mut Context<'_>) {
         if let Some(change) = self.loads.tick(cx) {

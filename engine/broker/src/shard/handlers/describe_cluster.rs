@@ -67,7 +67,9 @@ fn encode(
         true => core.known_brokers(),
         false => core.running_brokers(),
     };
+    let mut unlisted: Vec<i32> = advertised.iter().map(|broker| broker.id).collect();
     let advertised = core.on_listener(request, advertised);
+    unlisted.retain(|id| advertised.iter().all(|broker| broker.id != *id));
     let brokers: Vec<DescribeClusterBroker<'_>> = advertised
         .iter()
         .map(|broker| DescribeClusterBroker {
@@ -85,6 +87,7 @@ fn encode(
         cluster_id: &cluster_id,
         controller_id: core.controller_id(),
         brokers: Array::from(&brokers),
+        unlisted_brokers: Array::from(&unlisted),
         cluster_authorized_operations: if_requested(
             decoded.include_cluster_authorized_operations,
             access,

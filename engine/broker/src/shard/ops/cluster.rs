@@ -11,10 +11,12 @@ use highwater_replication::{HealthCondition, Liveness};
 use super::sliced::logs_among;
 use crate::core::Core;
 use crate::owners::balancing::Balancing;
+use crate::owners::cluster::Member;
 
 /// Core 0 tells it for the node. A standalone node has nothing to tell.
 pub(super) fn cluster_figures(
     core: &Core,
+    member: &Member,
     balancing: Option<&Balancing>,
 ) -> Option<ClusterFigures> {
     let (replicator, control) = (core.replicator.as_ref()?, core.control()?);
@@ -49,7 +51,7 @@ pub(super) fn cluster_figures(
         stalled_cores: said.map(|it| u64::from(it.stalled_cores)).sum(),
         metadata_lag_records: (farthest.0 - applied.0) as u64,
         controller: balancing.map(|it| it.figures(core)),
-        joined: !core.is_joining(),
+        joined: !core.is_joining() && !member.is_starting(),
         coordinator: coordinator.filter(decides),
         unreachable: nodes.filter(|node| !core.is_up(*node)).collect(),
     })
@@ -150,6 +152,9 @@ mod tests {
             ..ReplicaFigures::default()
         };
         assert_eq!(replicas(&test), led);
-        assert_eq!(cluster_figures(&test.shard.core, None), None);
+        assert_eq!(
+            cluster_figures(&test.shard.core, &Member::default(), None),
+            None
+        );
     }
 }

@@ -42,6 +42,7 @@ fn an_omitted_protection_is_refused_and_its_explicit_default_is_accepted() {
     for (base, key, strict, default) in [
         ("", "authorization_mode", "enforce", "off"),
         ("", "audit_log_file", "audit", ""),
+        ("", "super_users", "User:admin", ""),
         ("", "ops_login", "true", "false"),
         ("", "ops_console", "describe", "auto"),
         (FEATURES, "audit_log_mb", "0", "1024"),

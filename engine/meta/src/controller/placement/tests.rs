@@ -194,7 +194,7 @@ fn the_default_replication_factor_can_be_set() {
 #[test]
 fn published_settings_survive_a_replacement_of_the_layer() {
     let (mut controller, mut image) = cluster_of(3);
-    let publication = image.shared().publication(image.dynamic(), 3);
+    let publication = image.shared().publication(image.dynamic(), 3, false);
     let publication = publication.expect("nothing is published yet");
     assert!(run(&mut controller, &mut image, publication)[0].is_ok());
     let replace = Change::Configure {
@@ -207,7 +207,7 @@ fn published_settings_survive_a_replacement_of_the_layer() {
         by_super_user: false,
     };
     assert!(run(&mut controller, &mut image, replace)[0].is_ok());
-    assert_eq!(image.shared().publication(image.dynamic(), 3), None);
+    assert_eq!(image.shared().publication(image.dynamic(), 3, false), None);
 }
 
 #[test]
