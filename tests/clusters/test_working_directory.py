@@ -1,6 +1,8 @@
 """`highwater serve` with the default `data_dir`, run again from another working directory."""
 
 import os
+import re
+import shlex
 import shutil
 from argparse import Namespace
 from pathlib import Path
@@ -53,6 +55,37 @@ def test_a_standalone_node_does_not_start_empty(args: Namespace, path: Path) -> 
     assert "orders" not in topics(args, serve(args, path, path / "c", other))
     shutil.rmtree(data_dir)
     assert "orders" not in topics(args, serve(args, path, second, address))
+
+
+@pytest.mark.parametrize("has_seeds", [False, True])
+def test_a_startup_on_a_copy_keeps_the_link(args: Namespace, path: Path, has_seeds: bool) -> None:
+    port = machine.free_ports()
+    seeds = ("--cluster-name", "prod", "--seeds", f"127.0.0.1:{port + 1}") if has_seeds else ()
+    address, original = f"127.0.0.1:{port}", path / "a" / "highwater-data"
+    topics(args, serve(args, path, path / "a", address, *seeds), "orders")
+    copy = shutil.copytree(original, path / "drill" / "highwater-data")
+    assert "orders" in topics(args, serve(args, path, copy.parent, address, *seeds))
+
+    said = refusal(serve(args, path, path / "b", address, *seeds))
+    assert str(original) in said and str(copy) in said, said
+    shutil.rmtree(copy)
+    for check in ((), ("--check",)):
+        assert f"--data-dir {original}" in refusal(serve(args, path, path / "b", address, *seeds, *check))
+
+
+def test_an_absent_volume_is_no_wish_to_start_over(args: Namespace, path: Path) -> None:
+    address = f"127.0.0.1:{machine.free_port()}"
+    with machine.directory("volume", where="/var/tmp") as volume:
+        topics(args, serve(args, path, volume, address), "orders")
+
+    # Another node prunes the links meanwhile.
+    topics(args, serve(args, path, path / "c", f"127.0.0.1:{machine.free_port()}"))
+    said = refusal(serve(args, path, path / "b", address))
+    assert f"{volume}/highwater-data, whose parent is missing" in said, said
+
+    (link,) = re.findall(r"`rm (.*)`", said)
+    Path(*shlex.split(link)).unlink()
+    assert "orders" not in topics(args, serve(args, path, path / "b", address))
 
 
 def test_a_directory_without_a_link_is_found_in_the_home(args: Namespace, path: Path) -> None:

@@ -77,6 +77,14 @@ def data_dir(directory: Path) -> Path:
     return directory
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _private_state() -> Iterator[None]:
+    """Nodes link their data directories below `XDG_STATE_HOME`, and must not find the developer's."""
+    with machine.directory("state") as state, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(state))
+        yield
+
+
 @pytest.fixture(autouse=True)
 def _restore_environment() -> Iterator[None]:
     """Tests configure libraries and child processes through variables."""

@@ -29,6 +29,8 @@ const POLL: Duration = Duration::from_millis(5);
 const DATAGRAMS_PER_POLL: usize = 256;
 /// A new reason to wait is logged after the first time, and the same one after the second.
 const LOG_MS: (u64, u64) = (1_000, 30_000);
+/// How long [`check`] waits for the lookups that show this node's address.
+const CHECK_MS: u64 = 2_000;
 
 struct Discovery<'a> {
     material: &'a Material,
@@ -82,6 +84,42 @@ pub(crate) fn run(
         return Ok(Some(own));
     }
     Ok(None)
+}
+
+/// The checks of [`run`] on the data directory, for `serve --check`. They write nothing and probe no seed.
+///
+/// # Errors
+/// The directory is that of a standalone node or of another cluster, or the node has its data elsewhere.
+pub(crate) fn check(config: &NodeConfig, directories: &KnownDirectories) -> Result<(), BootError> {
+    let disk = OsBootDisk::new(&config.data_dir, false);
+    if let Ok(superblock) = Superblock::open(&disk) {
+        return stored_address(config, &disk, &superblock).map(drop);
+    }
+    if !directories.applies_to(config) {
+        return Ok(());
+    }
+
+    let locator = Locator::start(peer_address(&config.peer_address), config.seed_addresses())?;
+    let deadline_ns = now().plus_ms(CHECK_MS);
+    loop {
+        match locator.own_address() {
+            Ok(own) => {
+                let mut located = config.clone();
+                own.apply_to(&mut located);
+                return directories.check(&located);
+            }
+            // A startup would not fail either. It would wait for the address.
+            Err(why) if now().reached(deadline_ns) => {
+                tracing::warn!(
+                    why,
+                    "cannot check whether this node has its data in another directory"
+                );
+                return Ok(());
+            }
+            #[allow(clippy::disallowed_methods)] // This thread is no core.
+            Err(_) => std::thread::sleep(POLL),
+        }
+    }
 }
 
 fn future_disk_id(config: &NodeConfig, disk: &mut OsBootDisk) -> Result<DiskId, BootError> {

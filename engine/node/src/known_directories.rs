@@ -3,12 +3,14 @@
 //! cluster under the same name, or replace the member that it is meant to restart.
 //!
 //! An entry is a symbolic link below `$XDG_STATE_HOME/highwater/directories/HOST`. Its name identifies a
-//! node: the cluster's name and the peer address, or a standalone node's client address.
+//! node: the cluster's name and the peer address, or a standalone node's client address. A checksum of
+//! the target follows, so that a startup on a copy adds a link and replaces none.
 //! An entry never chooses a directory. It only stops a startup that would format a second one.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use highwater_base::crc::crc32c;
 use highwater_base::mutants::mutant;
 use highwater_meta::config::{NodeConfig, Origin};
 use highwater_reactor::OsBootDisk;
@@ -17,6 +19,9 @@ use highwater_store::{Superblock, SuperblockError};
 use crate::boot::BootError;
 use crate::cluster_file::ClusterFile;
 use crate::configuration::machine_name;
+
+/// Links into absent volumes that are kept. Beyond this number the oldest ones are removed.
+const ABSENT_LINKS_MAX: usize = 256;
 
 /// See the module.
 #[derive(Debug)]
@@ -33,6 +38,12 @@ fn is_formatted(directory: &Path) -> bool {
     directory.exists() && !matches!(superblock, Err(SuperblockError::Absent))
 }
 
+/// Whether a directory may be on a volume that is not mounted: its parent is missing too. Programs delete
+/// whole trees below `/tmp`, and no volume is expected there.
+fn is_on_absent_volume(directory: &Path) -> bool {
+    !directory.starts_with("/tmp") && directory.parent().is_some_and(|parent| !parent.exists())
+}
+
 /// A path as an operator can paste it into a command.
 fn shell_word(path: &Path) -> String {
     let text = path.to_string_lossy();
@@ -43,7 +54,8 @@ fn is_from_command_line(config: &NodeConfig) -> bool {
     config.origins.get("data_dir") == Some(&Origin::CommandLine)
 }
 
-/// The name of a node's link. `None` for a standalone node that gets another port at each startup.
+/// The start of the names of a node's links. `None` for a standalone node that gets another port at each
+/// startup.
 fn link_name(config: &NodeConfig) -> Option<String> {
     let name = if config.seeds.is_empty() {
         let (_, listener) = config.listeners().next()?;
@@ -51,7 +63,7 @@ fn link_name(config: &NodeConfig) -> Option<String> {
     } else {
         format!("{}@{}", config.cluster_name, config.peer_address)
     };
-    Some(name.replace('/', "_"))
+    Some(name.replace('/', "_") + "#")
 }
 
 impl KnownDirectories {
@@ -86,37 +98,59 @@ impl KnownDirectories {
         (is_same_kind && self.entries().all(|(_, target)| target != directory)).then_some(directory)
     }
 
+    /// Whether [`Self::check`] can fail: `data_dir` is empty, and depends on the working directory.
+    pub fn applies_to(&self, config: &NodeConfig) -> bool {
+        self.relative.is_some() && !is_formatted(&config.data_dir) && !mutant("N04")
+    }
+
     /// Checks a node that may be about to format `data_dir`. With seeds, `config` has its `peer_address`.
     ///
     /// # Errors
     /// `data_dir` is empty and depends on the working directory, and the same node has its data elsewhere.
     pub fn check(&self, config: &NodeConfig) -> Result<(), BootError> {
-        if self.relative.is_none() || is_formatted(&config.data_dir) || mutant("N04") {
-            return Ok(());
-        }
-        let Some(name) = link_name(config) else {
+        let Some(name) = link_name(config).filter(|_| self.applies_to(config)) else {
             return Ok(());
         };
+        let is_own = |link: &Path| {
+            link.file_name()
+                .is_some_and(|it| it.to_string_lossy().starts_with(&name))
+        };
+        let own: Vec<_> = self.entries().filter(|(link, _)| is_own(link)).collect();
 
         // A directory that was deleted or emptied is how an operator starts over, or replaces a disk.
-        let linked = self
-            .links
-            .as_ref()
-            .and_then(|it| fs::read_link(it.join(name)).ok());
-        let mut candidates = linked.into_iter().chain(self.unlinked_in_home(config));
-        let Some(former) = candidates.find(|directory| is_formatted(directory)) else {
-            return Ok(());
-        };
+        let targets = own.iter().map(|(_, target)| target.clone());
+        let candidates = targets.chain(self.unlinked_in_home(config));
+        let formatted: Vec<String> = candidates
+            .filter(|it| is_formatted(it))
+            .map(|it| shell_word(&it))
+            .collect();
+        let absent = own.iter().find(|(_, target)| is_on_absent_volume(target));
 
+        // Only the operator knows which of several directories is the original.
+        let (former, remedy) = match (&formatted[..], absent) {
+            ([], None) => return Ok(()),
+            ([], Some((link, target))) => (
+                format!("{}, whose parent is missing", shell_word(target)),
+                format!(
+                    "Mount that volume; if the data is gone for good, run `rm {}`",
+                    shell_word(link)
+                ),
+            ),
+            ([only], _) => (only.clone(), format!("Start it with --data-dir {only}")),
+            (several, _) => (
+                several.join(" or "),
+                "Pass the current one as --data-dir".to_owned(),
+            ),
+        };
         let node = if config.seeds.is_empty() {
             "this standalone node".to_owned()
         } else {
             format!("this node of the cluster {:?}", config.cluster_name)
         };
-        let (former, here) = (shell_word(&former), shell_word(&config.data_dir));
+        let here = shell_word(&config.data_dir);
         Err(BootError(format!(
             "{node} has its data in {former}, but from this working directory data_dir is {here}, which is \
-             empty. Start it with --data-dir {former}. For another, empty node, pass --data-dir {here}"
+             empty. {remedy}. For another, empty node, pass --data-dir {here}"
         )))
     }
 
@@ -147,19 +181,32 @@ impl KnownDirectories {
     fn link(&self, name: &str, data_dir: &Path) -> io::Result<()> {
         let links = self.links.as_ref();
         let links = links.ok_or_else(|| io::Error::other("this user has no home directory"))?;
-        let link = links.join(name);
-        if fs::read_link(&link).is_ok_and(|target| target == data_dir) {
+        let checksum = crc32c(data_dir.as_os_str().as_encoded_bytes());
+        let link = links.join(format!("{name}{checksum:08x}"));
+        if link.is_symlink() {
             return Ok(());
         }
 
-        // Removing the links of deleted directories limits their number to that of existing ones.
-        // Another node may remove the same link at this moment.
-        for (path, target) in self.entries() {
-            if path == link || matches!(target.try_exists(), Ok(false)) {
-                let _ = fs::remove_file(path);
-            }
-        }
+        self.prune();
         fs::create_dir_all(links)?;
         std::os::unix::fs::symlink(data_dir, link)
+    }
+
+    /// Removes the links of deleted directories, which limits the number of links.
+    fn prune(&self) {
+        let dangling = self
+            .entries()
+            .filter(|(_, target)| matches!(target.try_exists(), Ok(false)));
+        let (mut absent, deleted): (Vec<_>, Vec<_>) =
+            dangling.partition(|(_, target)| is_on_absent_volume(target));
+        absent.sort_by_cached_key(|(link, _)| {
+            link.symlink_metadata().and_then(|it| it.modified()).ok()
+        });
+        let oldest = absent.iter().rev().skip(ABSENT_LINKS_MAX);
+
+        for (link, _) in deleted.iter().chain(oldest) {
+            // Another node may remove the same link at this moment.
+            let _ = fs::remove_file(link);
+        }
     }
 }

@@ -7,17 +7,24 @@ use highwater_meta::config::NodeConfig;
 use highwater_meta::config::cluster::peer_address;
 
 use crate::boot::{self, BootError};
+use crate::known_directories::KnownDirectories;
 use crate::security::Material;
-use crate::{bucket, configuration, journal_dir, ops, protections_file, serve};
+use crate::{bucket, configuration, discovery, journal_dir, ops, protections_file, serve};
 
 /// Checks the settings, the files that they name, and whether they fit this machine and the data directory.
 ///
 /// # Errors
 /// The error that would stop the node at startup.
 pub fn check(config: &NodeConfig) -> Result<(), BootError> {
+    let directories = KnownDirectories::new(config);
     let (config, _) = serve::fit_machine(config)?;
     let material = Material::load(&config).map_err(BootError)?;
     protections_file::check(&config)?;
+    if config.seeds.is_empty() {
+        directories.check(&config)?;
+    } else {
+        discovery::check(&config, &directories)?;
+    }
 
     if !config.seeds.is_empty() || config.cluster_id().is_some() {
         serve::reject_direct_ports(&config)?;
