@@ -2,14 +2,17 @@
 
 import pytest
 
+from kit import kafka
 from kit.checks import running
 from kit.encoding import unsigned_varint
 from kit.messages import SCHEMAS, errors, values
+from kit.procedures import command
 
 pytestmark = pytest.mark.middle
 
 INVALID_REQUEST = 42
 FIRST_TAG = 10000
+EARLIEST = -2
 
 
 def compact(text):
@@ -35,3 +38,35 @@ def test_an_undecodable_tag_is_rejected_with_its_name(args):
             response = call_with_tag(connection, api, version, content)
             assert errors(response) == {INVALID_REQUEST}, response
             assert words in next(values(response, "error_message")), response
+
+
+def test_an_undecodable_compact_tag_deletes_nothing(args):
+    def delete_records(connection, content):
+        """Names offset 1 of partition 0, which the request would delete without its tag."""
+        tag = b"\1" + unsigned_varint(FIRST_TAG) + unsigned_varint(len(content)) + content
+        partition = bytes(4) + (1).to_bytes(8) + tag
+        topics = b"\2" + compact(b"jobs") + b"\2" + partition + b"\0"
+        # The first byte ends the header, which has no tagged fields.
+        body = b"\0" + topics + (9000).to_bytes(4) + b"\0"
+        return errors(schema.parse(2, connection.call(schema.key, 2, body)))
+
+    def log_start():
+        with node.connect() as connection:
+            return kafka.list_offset(connection, "jobs", 0, EARLIEST)
+
+    schema = SCHEMAS["DeleteRecords"]
+    with running(args, cores=1) as node:
+        command(node, "topic", "create", "jobs", "-p1")
+        command(node, "produce", "jobs", "--message=kept")
+        for unknown in (b"\3", b"\xff"):
+            with node.connect() as connection:
+                assert delete_records(connection, unknown) == {INVALID_REQUEST}
+
+        # A field of another size makes the request malformed, which ends the connection.
+        for malformed in (b"", (1).to_bytes(4)):
+            with node.connect() as connection, pytest.raises(ConnectionError):
+                delete_records(connection, malformed)
+        assert log_start() == 0
+
+        with node.connect() as connection:
+            assert not delete_records(connection, b"\0") and log_start() == 1

@@ -327,9 +327,14 @@ impl Emitter<'_> {
                 }
                 _ => self.read_expression(field, "field"),
             };
+            // The first byte of a wider number is mostly 0, which would pass for the default.
+            let finish = match field.kind {
+                Type::Bool | Type::Int8 => " field.finish()?;",
+                _ => "",
+            };
             let _ = writeln!(
                 out,
-                "                        {tag}{guard} => value.{} = {read},",
+                "                        {tag}{guard} => {{ value.{} = {read};{finish} }}",
                 field.name
             );
         }

@@ -21,7 +21,7 @@ use crate::core::gather::Replies;
 
 /// The offset that stands for the high-water mark.
 const ALL: i64 = -1;
-/// Our tagged field `compact` asks for a pass instead of a deletion: 1, or this.
+/// Our tagged field `compact` asks for a pass instead of a deletion: 1, or this. Higher values are invalid.
 const ACCEPT_LOSS: i8 = 2;
 
 /// The requested offset of each partition. Of one that is named more than once the last counts, as in
@@ -41,6 +41,15 @@ fn offsets_of<'a>(
         }));
     }
     offsets
+}
+
+/// A later release may give another value a meaning, so none is taken for a plain pass.
+fn check_compact(compact: i8) -> Result<(), ErrorCode> {
+    if (0..=ACCEPT_LOSS).contains(&compact) {
+        Ok(())
+    } else {
+        Err(ErrorCode::InvalidRequest)
+    }
 }
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
@@ -65,7 +74,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         for (partition, (offset, compact)) in offsets {
             let (id, query) = match offset {
                 _ if compact != 0 => (
-                    id,
+                    id.and_then(|id| check_compact(compact).and(Ok(id))),
                     Query::Compact {
                         accepts_loss: compact == ACCEPT_LOSS,
                     },
