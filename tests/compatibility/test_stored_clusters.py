@@ -32,6 +32,8 @@ from tiering.tiered_history import RECORDS, History
 pytestmark = pytest.mark.middle
 
 VERSION, FORMAT = 6, 5
+# The oldest archives have not recorded their retention, so the upgrade has to state it.
+KEEP_ALL = (KEEP_OFFSETS, "topic.retention.ms=-1")
 
 
 def store(binary, directory, name):
@@ -60,9 +62,9 @@ def check_archive(binary, directory, path):
     history = History(directory / "bucket", RECORDS) if (directory / "bucket").exists() else None
     if history:
         history.require_attachable(binary)
-        history.require_restorable(binary)
+        history.require_restorable(binary, *KEEP_ALL)
 
-    sets = [KEEP_OFFSETS, *history.sets] if history else []
+    sets = [*KEEP_ALL, *(history.sets if history else [])]
     with StoredCluster(binary, directory, sets) as cluster:
         assert stored_formats(cluster) == [FORMAT] * NODES, path.name
         wait_until_whole(cluster)
@@ -82,7 +84,7 @@ def check_archive(binary, directory, path):
         for data_dir in cluster.data_dirs:
             commands.verify_undamaged(binary, data_dir)
     if history:
-        history.require_restorable(binary)
+        history.require_restorable(binary, *KEEP_ALL)
 
 
 def test_every_stored_cluster_opens_whole_at_the_present_version(args, directory):

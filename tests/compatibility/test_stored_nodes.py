@@ -262,8 +262,9 @@ def check_contents(broker: Highwater, rounds: int) -> None:
 def check_bucket(binary: Path, directory: Path, ending: str) -> None:
     """The bucket serves other clusters as it was stored, and again after its node has uploaded."""
     history = History(directory / f"{ending}-bucket", RECORDS)
+    restorer = (SUPER_USER, OPEN, "authorization_mode=off", RETENTION, KEEP_OFFSETS)
     history.require_attachable(binary)
-    history.require_restorable(binary, SUPER_USER)
+    history.require_restorable(binary, *restorer)
 
     sets = [*SMALL, RETENTION, KEEP_OFFSETS, OPEN, *history.sets]
     with Highwater(binary, directory / ending, sets=sets) as broker:
@@ -271,7 +272,7 @@ def check_bucket(binary: Path, directory: Path, ending: str) -> None:
         history.require_group(broker)
         if "attached-" in commands.output(binary, "topic", "list", address=broker.address):
             check_floor_and_attachment(broker)
-    history.require_restorable(binary, SUPER_USER)
+    history.require_restorable(binary, *restorer)
 
 
 def check_directory(binary: Path, directory: Path, ending: str) -> bool:
@@ -290,6 +291,7 @@ def check_directory(binary: Path, directory: Path, ending: str) -> bool:
                 for partition in range(PARTITIONS):
                     batch = batch_of(producer_id, partition, sequence)
                     assert kafka.produce(connection, TOPIC, batch, partition) == (0, sequence)
+    sets += restorer
     has_replayed = any("replayed the journal" in line for line in broker.log)
     sasl = f"127.0.0.1:{machine.free_port()}"
     if has_users := (directory / ending / "topics" / GUARDED).exists():

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::broker::Layer;
 use crate::config::shared::PUBLISHED;
+use crate::config::shared::former::FormerSettings;
 use crate::config::topic;
 use crate::image::Image;
 use crate::image::archive::ArchiveRecord;
@@ -57,6 +58,7 @@ pub struct Catalog {
     pub first_epoch: u32,
     /// Batches of metadata records: users, ACLs, quotas, the settings of groups, and retired topics. From
     /// cluster version 6 on also that version, mirrors, attached topics, and the settings of single nodes.
+    /// Releases after 0.4.0 add the [`FormerSettings`].
     pub batches: Vec<Vec<u8>>,
 }
 
@@ -196,6 +198,15 @@ impl Catalog {
         let mut records = Vec::from_iter(image.group_settings.records().chain(retired));
 
         records.extend(archive_records(image));
+
+        // The settings of all brokers have their own field, so this record is free for another use. No
+        // controller applies it, and so the restore of an earlier release ignores it.
+        records.extend(FormerSettings::pairs_of(image).map(|config| {
+            MetadataRecord::BrokerConfig {
+                node_id: None,
+                config,
+            }
+        }));
 
         let security = image.security.clone();
         move || {

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::TopicId;
 use highwater_client::calls::{
-    AlterConfig, AlterConfigs, AnswerError, Call, ConfigOperation, ConfigResource,
+    AlterConfig, AlterConfigs, AnswerError, Call, ConfigOperation, ConfigResource, Target,
 };
 use highwater_client::{ClientError, ErrorKind};
 use highwater_meta::change::{NewTopic, RestoreStep};
+use highwater_meta::config::broker::Pairs;
 use highwater_meta::image::tiers::ENABLE;
 use highwater_wire::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
@@ -61,6 +62,19 @@ pub(crate) struct Destination {
     /// The topics that exist, each with the source from which a restore has created it, or "".
     pub sources: BTreeMap<String, String>,
     pub deleted: BTreeSet<String>,
+    /// The settings that the responding node omits; `None` from a node of release 0.4.0.
+    pub omitted: Option<Pairs>,
+}
+
+impl Destination {
+    /// Each node, with its name for messages.
+    pub fn targets(&self) -> Vec<(String, Target)> {
+        if self.nodes.is_empty() {
+            return vec![("the node".into(), Target::Any)];
+        }
+        let target = |id: &i32| (format!("node {id}"), Target::Broker(*id));
+        self.nodes.iter().map(target).collect()
+    }
 }
 
 impl Call for InspectRestore<'_> {
@@ -80,7 +94,10 @@ impl Call for InspectRestore<'_> {
         ClientError::check("the restore", response.error_code, response.error_message)?;
 
         let existing = response.existing_topics.iter();
+        let omitted = response.omitted_settings.iter();
+        let omitted = omitted.map(|it| (it.name.to_owned(), it.value.to_owned()));
         Ok(Destination {
+            omitted: response.reports_omissions.then(|| omitted.collect()),
             obstacle: response.obstacle.map(str::to_owned),
             keep_ms: response.delete_retention_ms,
             nodes: response.nodes.iter().collect(),

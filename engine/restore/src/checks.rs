@@ -103,16 +103,6 @@ impl<R: Runtime> Context<'_, R> {
         &self,
         destination: &Destination,
     ) -> Vec<(String, Result<BucketState, ClientError>)> {
-        let mut nodes = Vec::from_iter(
-            destination
-                .nodes
-                .iter()
-                .map(|id| (format!("node {id}"), Target::Broker(*id))),
-        );
-        if nodes.is_empty() {
-            nodes.push(("the node".into(), Target::Any));
-        }
-
         let inspect = async |(name, target)| {
             let mut state = self
                 .client
@@ -127,7 +117,7 @@ impl<R: Runtime> Context<'_, R> {
             }
             (name, state)
         };
-        futures_util::future::join_all(nodes.into_iter().map(inspect)).await
+        futures_util::future::join_all(destination.targets().into_iter().map(inspect)).await
     }
 
     /// Whether the original partition, which this cluster has, has yet to upload a record of the copy.
@@ -190,6 +180,7 @@ impl Checked {
         self.check_creation(cx, &wanted).await?;
         if options.topics.is_empty() {
             self.check_settings(cx).await;
+            self.check_omissions(cx).await;
         }
         Ok(())
     }

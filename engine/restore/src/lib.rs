@@ -21,6 +21,7 @@ mod fence;
 mod import;
 mod metadata;
 mod offsets;
+mod omissions;
 mod options;
 mod partition;
 mod records;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::BatchHeader;
 use highwater_meta::catalog::Catalog;
+use highwater_meta::config::shared::former::FormerSettings;
 use highwater_meta::image::archive::ArchiveRecord;
 use highwater_meta::image::mirrors::MirrorRecord;
 use highwater_meta::image::tiers::{Retired, TierRecord};
@@ -21,6 +22,8 @@ pub(crate) struct Metadata {
     pub attached: BTreeSet<[u8; 16]>,
     /// Descriptions of the settings of single nodes, whose ids mean nothing in another cluster.
     pub node_settings: Vec<String>,
+    /// What the nodes' files closed and kept. Catalogs lack this up to release 0.4.0.
+    pub recorded_settings: Option<FormerSettings>,
     /// The catalog is of cluster version 6 or later. Earlier ones have only `records`.
     pub is_complete: bool,
     /// Descriptions of the batches that cannot be decoded.
@@ -63,8 +66,26 @@ impl Metadata {
                         .push(format!("the setting {key}={value} of node {node}"));
                 }
             }
+            MetadataRecord::BrokerConfig {
+                node_id: None,
+                config,
+            } => self.recorded_settings = Some(config.into()),
             other => self.records.push(other),
         }
+    }
+
+    /// The recorded settings. Without them, users and ACLs are the only traces of a secured cluster, and an
+    /// unreadable batch may have had those.
+    pub fn former_settings(&self) -> Option<FormerSettings> {
+        let is_trace = |record: &MetadataRecord| {
+            matches!(
+                record,
+                MetadataRecord::Credential { .. } | MetadataRecord::Acl { .. }
+            )
+        };
+        let may_be_secured = self.records.iter().any(is_trace) || !self.unreadable.is_empty();
+        let assumed = || may_be_secured.then(FormerSettings::assumed_secured);
+        self.recorded_settings.clone().or_else(assumed)
     }
 
     /// The topics that were deleted or are no longer tiered, and whose objects stay for a while.

@@ -162,6 +162,12 @@ impl Report {
 
         self.losses.extend_from_slice(&metadata.unreadable);
         self.not_restored.extend_from_slice(&metadata.node_settings);
+        if metadata.recorded_settings.is_none() {
+            self.unchecked.push(
+                "whether the nodes have the former cluster's settings, such as delete_retention_hours and \
+                 offsets_retention_minutes: the catalog does not record them, so compare the files".into(),
+            );
+        }
         if !metadata.is_complete {
             self.warnings.push(
                 "the catalog predates cluster version 6, so it names no mirrors; if the cluster had any, \

@@ -33,7 +33,8 @@ pub const HELP: &str = "\
 Without --until, an empty cluster becomes the owner of the bucket and continues at its last checkpoint.
 The former cluster can no longer write to it, until `highwater tier claim` is run there. With --until the
 bucket is only read. Nothing is changed unless all checks pass, and --dry-run makes the same checks. An
-interrupted restore can be run again.
+interrupted restore can be run again. Without --topic, a check fails if a new node omits a setting by which
+the former cluster kept clients out or kept data longer.
 
 Examples:
   highwater cluster restore --config highwater.toml --dry-run

@@ -1,7 +1,8 @@
 //! InspectRestore (private): what in this cluster would stop a restore. It changes nothing.
 
+use highwater_meta::config::shared::former::omitted_settings;
 use highwater_wire::inspect_restore::{
-    ExistingTopic, InspectRestoreRequest, InspectRestoreResponse,
+    ExistingTopic, InspectRestoreRequest, InspectRestoreResponse, OmittedSetting,
 };
 use highwater_wire::{Array, EncodeError};
 
@@ -92,6 +93,13 @@ impl Rows for ExistingTopics {
         let deleted = Vec::from_iter(self.deleted.iter().map(String::as_str));
         let obstacle = image.check_can_take_over().err();
         let nodes = Vec::from_iter(image.cluster.nodes().map(|it| it.incarnation.node.0));
+
+        let omitted = omitted_settings(&core.node.config, image);
+        let omitted: Vec<_> = omitted
+            .iter()
+            .map(|(name, value)| OmittedSetting { name, value })
+            .collect();
+
         let response = InspectRestoreResponse {
             obstacle: obstacle.as_ref().map(|it| &it.message[..]),
             bucket_format: BUCKET_FORMAT,
@@ -99,6 +107,8 @@ impl Rows for ExistingTopics {
             nodes: Array::from(&nodes),
             existing_topics: Array::from(&existing),
             deleted_topics: Array::from(&deleted),
+            reports_omissions: true,
+            omitted_settings: Array::from(&omitted),
             ..Default::default()
         };
         response.encode(request.version, bytes)
