@@ -115,8 +115,8 @@ impl FormerSettings {
     }
 }
 
-/// The settings that neither this node's configuration nor a run-time setting names. The shared ones and the
-/// mode have the values that apply instead.
+/// The settings that neither this node's configuration nor a run-time setting names. The shared ones and
+/// the mode have the values that apply instead.
 #[must_use]
 pub fn omitted_settings(config: &NodeConfig, image: &Image) -> Pairs {
     let mut omitted = Pairs::new();
@@ -127,7 +127,7 @@ pub fn omitted_settings(config: &NodeConfig, image: &Image) -> Pairs {
     for guard in config.omitted_guards() {
         match guard.key.as_str() {
             "authorization_mode" => {
-                omitted.push((MODE_KEY.to_owned(), config.authorization_mode.clone()))
+                omitted.push((MODE_KEY.to_owned(), config.authorization_mode.clone()));
             }
             // A standalone node has no peers, and the startup of a new member checks its peer port.
             "peer_tls" => {}
