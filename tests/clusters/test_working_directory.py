@@ -70,7 +70,8 @@ def test_a_startup_on_a_copy_keeps_the_link(args: Namespace, path: Path, has_see
     assert str(original) in said and str(copy) in said, said
     shutil.rmtree(copy)
     for check in ((), ("--check",)):
-        assert f"--data-dir {original}" in refusal(serve(args, path, path / "b", address, *seeds, *check))
+        said = refusal(serve(args, path, path / "b", address, *seeds, *check))
+        assert f"--data-dir {original}" in said, said
 
 
 def test_an_absent_volume_is_no_wish_to_start_over(args: Namespace, path: Path) -> None:

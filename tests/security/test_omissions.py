@@ -12,7 +12,8 @@ from kit.secure import SecureCluster, SecureNode, Site
 pytestmark = pytest.mark.middle
 
 OPENING = [
-    "allow_anonymous=true", "authorization_mode=off", "peer_tls=off", "ops_tls=false", "super_users=",
+    "allow_anonymous=true", "authorization_mode=off", "peer_tls=off", "ops_tls=false",
+    "super_users=",
 ]
 IMAGE = {"HIGHWATER_IMAGE_LISTEN": "127.0.0.1:0"}
 
@@ -76,10 +77,10 @@ def test_a_user_does_not_prove_that_a_node_was_secured(args: Namespace, data_dir
     with Highwater(args.binary, data_dir, cores=1) as node:
         commands.output(args.binary, "user", "create", "bob", "--generate", address=node.address)
     (data_dir / "protections.toml").unlink()
-    refused_start(args.binary, data_dir, "has users or ACLs, but no record of whether", "allow_anonymous")
+    refused_start(args.binary, data_dir, "has users or ACLs, but no record", "allow_anonymous")
 
 
-def test_only_an_open_node_starts_without_storing_its_record(args: Namespace, data_dir: Path) -> None:
+def test_only_an_open_node_starts_without_a_record(args: Namespace, data_dir: Path) -> None:
     Highwater(args.binary, data_dir, cores=1).stop()
     # No file can replace a directory.
     (data_dir / "protections.toml").unlink()

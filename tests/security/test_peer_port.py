@@ -106,7 +106,7 @@ def test_a_founder_without_logins_never_serves(args: Namespace, path: Path, foun
         for node in set(NODES) - {founder}:
             nodes[node].logs("ready on")
 
-        # The founder may have registered and published its settings. That does not count as serving.
+        # The founder may have registered and published its settings, but has not served.
         assert "allow_anonymous" in refusal(nodes.begin(founder, OPEN_ON_PURPOSE))
         nodes.begin(founder, OPEN_ON_PURPOSE, *cluster.logins(founder)).logs("ready on")
 
@@ -117,7 +117,8 @@ def test_a_member_without_logins_is_critical(args: Namespace, path: Path) -> Non
     with cluster.nodes as nodes:
         cluster.start(OPEN_ON_PURPOSE, with_logins=False)
         nodes.run("topic", "create", "t", "-p", 3)
-        (password,) = re.findall(r"Password: (\S+)", nodes.run("user", "create", "bob", "--generate"))
+        created = nodes.run("user", "create", "bob", "--generate")
+        (password,) = re.findall(r"Password: (\S+)", created)
         (path / "bob").write_text(
             "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n"
             f"sasl.username=bob\nsasl.password={password}\n"
@@ -125,9 +126,11 @@ def test_a_member_without_logins_is_critical(args: Namespace, path: Path) -> Non
         cluster.restart(1, *cluster.logins(1), OPEN_ON_PURPOSE, "--set=listen=")
 
         def status(address: str, *words: object) -> str:
-            return commands.run(args.binary, "cluster", "status", "--json", *words, address=address).stdout
+            command = ("cluster", "status", "--json", *words)
+            return commands.run(args.binary, *command, address=address).stdout
 
-        until(lambda: "listeners-open" in status(nodes[2].address), lambda: status(nodes[2].address))
+        plain = nodes[2].address
+        until(lambda: "listeners-open" in status(plain), lambda: status(plain))
 
         # The secure listener leads only to node 1, which has to report the other nodes.
         secure = (f"{host_of(1)}:{cluster.port}", "--command-config", path / "bob")

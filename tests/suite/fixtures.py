@@ -79,7 +79,7 @@ def data_dir(directory: Path) -> Path:
 
 @pytest.fixture(scope="session", autouse=True)
 def _private_state() -> Iterator[None]:
-    """Nodes link their data directories below `XDG_STATE_HOME`, and must not find the developer's."""
+    """Keeps the links to the nodes' data directories out of the developer's home."""
     with machine.directory("state") as state, pytest.MonkeyPatch.context() as patch:
         patch.setenv("XDG_STATE_HOME", str(state))
         yield
