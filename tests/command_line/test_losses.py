@@ -4,6 +4,7 @@ import json
 import os
 import pty
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -201,7 +202,7 @@ def test_json_on_a_terminal_has_no_control_character(args):
             try:
                 ended(shell.start(f"highwater consume t -o :end {flag}", stdout=terminal))
                 os.write(terminal, b"\0")
-                shown = b"".join(iter(lambda: os.read(screen, 1), b"\0"))
+                shown = b"".join(iter(partial(os.read, screen, 1), b"\0"))
             finally:
                 os.close(screen)
                 os.close(terminal)

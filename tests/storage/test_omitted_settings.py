@@ -7,16 +7,17 @@ from pathlib import Path
 
 import pytest
 
+from compatibility import releases
 from kit import kafka
 from kit.checks import running
 from kit.cluster import Cluster
+from kit.highwater import Highwater
+from kit.operations import get
 from kit.procedures import command
 from kit.records import now_ms, record_batch
 from kit.waiting import until
 from security.setup import SETTINGS
 from tiering.tiered_topics import settings, wait_for
-
-pytestmark = pytest.mark.middle
 
 DAY_MS = 86_400_000
 OFTEN = ["log_retention_check_interval_ms=50", *SETTINGS]
@@ -49,13 +50,15 @@ def partition(server):
     return json.loads(command(server, "topic", "describe", "ledger", "--json"))["partitions"][0]
 
 
+@pytest.mark.middle
 @pytest.mark.parametrize("count", [1, 3])
 def test_only_an_explicit_retention_deletes_history(args, directory, count):
-    with started(args, Path(directory), count, [*OFTEN, "topic.retention.ms=-1"]) as (server, nodes):
+    for_ever = [*OFTEN, "topic.retention.ms=-1"]
+    with started(args, Path(directory), count, for_ever) as (server, nodes):
         command(server, "topic", "create", "ledger")
         with nodes[partition(server)["leader"] - 1].connect() as link:
             old = record_batch([b"a month old"], timestamp=now_ms() - 30 * DAY_MS)
-            until(lambda: kafka.produce(link, "ledger", old)[0] == 0, "the leader takes the record")
+            until(lambda: kafka.produce(link, "ledger", old)[0] == 0, "the record is stored")
 
         # The second start shows that the first has not published the default.
         for _ in range(2):
@@ -70,6 +73,7 @@ def test_only_an_explicit_retention_deletes_history(args, directory, count):
         until(lambda: partition(server)["log_start"] == 1, "retention deletes the record")
 
 
+@pytest.mark.middle
 def test_the_quarantine_outlives_a_start_without_its_setting(args, directory):
     path = Path(directory)
     with running(args, path / "data", sets=[*OFTEN, "delete_retention_hours=720"]) as node:
@@ -90,6 +94,7 @@ def test_the_quarantine_outlives_a_start_without_its_setting(args, directory):
         until(lambda: not entry.exists(), "the entry expires")
 
 
+@pytest.mark.middle
 def test_two_nodes_do_not_end_the_undo_of_the_bucket(args, directory):
     path = Path(directory)
     with Cluster(args.binary, path, sets=settings(path, hours=0)) as cluster:
@@ -109,3 +114,31 @@ def test_two_nodes_do_not_end_the_undo_of_the_bucket(args, directory):
         time.sleep(3 * CHECKS_S)
         command(cluster, "tier", "attach", "jobs", "--until", moment, "--prefix=old-")
         assert command(cluster, "consume", "old-jobs", "-o", ":end") == "kept\n"
+
+
+@pytest.mark.gate
+@pytest.mark.needs(releases.LAST)
+@pytest.mark.parametrize("was_downgraded", [False, True])
+def test_nothing_expires_after_an_upgrade_until_a_retention_is_set(args, directory, was_downgraded):
+    data = Path(directory) / "data"
+    if was_downgraded:
+        with running(args, data, sets=OFTEN) as node:
+            command(node, "topic", "create", "other")
+    with Highwater(releases.LAST.binary, data, sets=[*OFTEN, "topic.retention.ms=-1"]) as old:
+        command(old, "topic", "create", "ledger")
+        with old.connect() as link:
+            batch = record_batch([b"a month old"], timestamp=now_ms() - 30 * DAY_MS)
+            assert kafka.produce(link, "ledger", batch)[0] == 0
+
+    with running(args, data, sets=OFTEN) as node:
+        restart_all(node, [node], OFTEN)
+        time.sleep(CHECKS_S)
+        assert command(node, "consume", "ledger", "-o", ":end") == "a month old\n"
+        assert 'condition="retention-unconfirmed"' in get(node, "/metrics")
+        command(node, "cluster", "status", code=1)
+
+        week = ("config", "set", "--all-brokers", "log.retention.ms=7d")
+        command(node, *week, code=1)
+        command(node, *week, "--accept-loss")
+        until(lambda: partition(node)["log_start"] == 1, "retention deletes the record")
+        command(node, "cluster", "status")

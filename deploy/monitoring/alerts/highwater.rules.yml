@@ -360,7 +360,7 @@ groups:
           or highwater_health_condition{condition=~"healing-held-back|healing-without-leader|healing-without-space"} > 0
           or highwater_health_condition{condition=~"replacement-unfinished|internal-topics-under-replicated"} > 0
           or highwater_health_condition{condition=~"dead-letters-waiting|transactions-corrupt|no-memory-for-appends"} > 0
-          or highwater_health_condition{condition=~"partitions-held|bucket-read-only"} > 0
+          or highwater_health_condition{condition=~"partitions-held|bucket-read-only|retention-unconfirmed"} > 0
         for: 5m
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.condition }}"

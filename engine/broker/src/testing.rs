@@ -119,7 +119,9 @@ impl TestNode {
 
     /// The same with a tail cache of `cache_bytes` on each core.
     pub fn with_cache(cores: usize, topics: &[(&str, u32)], cache_bytes: usize) -> TestNode {
-        let config = NodeConfig::load(None, [], &[]).expect("the defaults are valid");
+        // The topics exist before the first start. Without an explicit retention nothing would expire.
+        let retention = ("log.retention.ms".to_owned(), "7d".to_owned());
+        let config = NodeConfig::load(None, [], &[retention]).expect("a valid configuration");
         let node = NodeIdentity {
             bucket: None,
             directory: None,

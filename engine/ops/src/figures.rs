@@ -303,6 +303,8 @@ pub struct CoreFigures {
     /// So little of it is free that replicas should leave.
     #[serde(skip)]
     pub is_disk_filling: bool,
+    /// Nothing expires by a default, because an earlier release has not recorded its settings.
+    pub is_retention_unconfirmed: bool,
     /// An estimate of the node's memory for topics and partitions.
     pub metadata_bytes: u64,
     /// The groups and topics of some queues whose dead letters cannot be written.

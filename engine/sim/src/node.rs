@@ -157,6 +157,11 @@ fn with_compaction(config: NodeConfig, shape: &Shape) -> NodeConfig {
     }
 }
 
+fn boot_seeds(prng: &mut Prng) -> [u64; 3] {
+    let (first, second) = (prng.next_u64(), prng.next_u64());
+    [first, second, Prng::new(second).next_u64()]
+}
+
 /// No journal, a tiny one or one that lasts; for every append or for those of many logs. The marks
 /// follow soon, or late.
 fn with_any_write_path(config: NodeConfig, prng: &mut Prng) -> NodeConfig {
@@ -326,10 +331,7 @@ impl Node {
             journal_barrier: None,
             is_journal_uncached: self.device.1 == Device::WriteThrough,
             now,
-            seeds: {
-                let (first, second) = (prng.next_u64(), prng.next_u64());
-                [first, second, Prng::new(second).next_u64()]
-            },
+            seeds: boot_seeds(prng),
             metadata_records_max: self.metadata_records_max(),
             cluster: self.cluster_start(disk, &mut superblock)?,
         };

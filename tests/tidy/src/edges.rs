@@ -33,6 +33,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
     (
         "highwater-ops",
         &[
+            "highwater-base",
             "highwater-times",
             "highwater-health",
             "highwater-security",

@@ -177,10 +177,7 @@ impl Shard {
             stopping: self.core.stop != Stop::Serving,
             lacks_memory: self.core.store.lacks_memory(now),
             holders: self.holders(),
-            authorization: highwater_ops::access::ModeFigures {
-                mode: self.core.image.security.mode.name(),
-                conflict: self.core.image.mode_conflict(),
-            },
+            authorization: self.mode_figures(),
             exposure: crate::owners::cluster::exposure(&self.core),
             security: *self.core.audit.counts.borrow(),
             requests: self.core.meters.requests(),
@@ -217,6 +214,7 @@ impl Shard {
             disk_bytes: space.map_or(0, |space| space.total_bytes),
             disk_usable_bytes: space.map_or(0, |space| space.usable_bytes),
             is_disk_filling: own_disk(&self.core).is_some_and(Disk::is_filling),
+            is_retention_unconfirmed: self.core.image.shared().is_unconfirmed(),
             metadata_bytes: self.core.image.memory_bytes(self.core.cores) as u64,
             jobs_near_removal: self.queues.near_removal(&self.core, now),
             stalled_letters: self.queues.stalled_letters(&self.core, now),
@@ -231,7 +229,18 @@ impl Shard {
             transactions: self.coordinators.transactions.figures(),
             scrub: scrub_figures(&self.core, repaired.unwrap_or_default()),
             groups: self.coordinators.groups.coordinator_figures(),
-            cluster: cluster_figures(&self.core, self.owners.metadata.balancing()),
+            cluster: cluster_figures(
+                &self.core,
+                &self.owners.member,
+                self.owners.metadata.balancing(),
+            ),
+        }
+    }
+
+    fn mode_figures(&self) -> highwater_ops::access::ModeFigures {
+        highwater_ops::access::ModeFigures {
+            mode: self.core.image.security.mode.name(),
+            conflict: self.core.image.mode_conflict(),
         }
     }
 

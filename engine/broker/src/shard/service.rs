@@ -70,10 +70,10 @@ impl Service for Shard {
         let (owners, mut cx) = self.split(now, out);
         if let Some(node) = &mut owners.metadata.node {
             node.start(&mut cx);
+            owners.metadata.changes.publish_settings(&mut cx);
         }
         owners.replicas.start(&mut cx);
         cx.notify(Event::Metadata(MetadataEvent::Applied));
-        owners.metadata.changes.publish_settings(&mut cx);
         owners
             .metadata
             .changes

@@ -251,6 +251,9 @@ pub struct NodeConfig {
     /// `NAME://HOST:PORT` of each listener, once they are bound.
     #[serde(skip)]
     pub advertised_listeners: String,
+    /// An earlier release has used the data directory since this one last did.
+    #[serde(skip)]
+    pub follows_earlier_release: bool,
     pub log_level: String,
     pub log_format: LogFormat,
     /// Defaults of topic configurations by Kafka's names.

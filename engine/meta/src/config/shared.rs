@@ -8,6 +8,7 @@
 //! A standalone node publishes its values too, because a later start that omits a key reads them
 //! ([`omitted`]).
 
+pub mod former;
 mod keys;
 mod omitted;
 
@@ -19,15 +20,16 @@ use highwater_base::mutants::mutant;
 use highwater_membership::Cluster;
 use highwater_security::authorizer::MODE_KEY;
 
-use self::keys::{KEYS, OFFSETS_RETENTION, SharedKey};
+use self::keys::{KEYS, OFFSETS_RETENTION, RETENTION_MS, SharedKey};
 pub use self::omitted::Kept;
 use self::omitted::Memory;
 use super::broker::{
     self, BUILT_IN, DynamicConfig, Layer, PRODUCER_ID_EXPIRATION, REPLICATION_FACTOR, Setting,
     UNDO_HOURS,
 };
-use super::layers::{Origin, origin_of};
+use super::layers::origin_of;
 use super::node::DELETE_RETENTION_HOURS_MAX;
+use super::protections::IS_NEW;
 use super::{NodeConfig, TopicConfig};
 use crate::change::{Change, ConfigChange, ConfigOperation, ConfigTarget};
 
@@ -85,8 +87,9 @@ pub struct SharedSettings {
     own: Values,
     /// The keys for which it was given no value. Their entries in `own` are the built-in defaults.
     omitted: BTreeSet<&'static str>,
-    /// See [`Memory::may_lack_its_file`].
-    may_lack_its_file: bool,
+    /// The fields of these names in [`Memory`].
+    needs_a_record: bool,
+    is_record_outdated: bool,
     /// The values that replace those defaults.
     kept: Vec<Kept>,
     in_force: Values,
@@ -147,7 +150,8 @@ impl SharedSettings {
             in_force: own.clone(),
             own,
             omitted,
-            may_lack_its_file: false,
+            needs_a_record: false,
+            is_record_outdated: false,
             kept: Vec::new(),
             differences: Vec::new(),
         }
@@ -161,11 +165,8 @@ impl SharedSettings {
         has_topics: bool,
     ) {
         (self.own, self.omitted) = values_at_start(node, topic_defaults);
-        let has_file = node
-            .origins
-            .values()
-            .any(|it| matches!(it, Origin::File(_)));
-        self.may_lack_its_file = has_topics && !has_file;
+        self.needs_a_record = has_topics && self.omitted.contains(RETENTION_MS);
+        self.is_record_outdated = node.follows_earlier_release;
 
         self.own.insert(MODE_KEY, node.authorization_mode.clone());
         if !node.super_users.is_empty() {
@@ -198,7 +199,8 @@ impl SharedSettings {
             node: self.node,
             dynamic,
             cluster,
-            may_lack_its_file: self.may_lack_its_file,
+            needs_a_record: self.needs_a_record,
+            is_record_outdated: self.is_record_outdated,
         };
         let omitted = KEYS.iter().filter(|key| self.omitted.contains(key.name));
         let kept = omitted.filter_map(|key| memory.kept(key, &self.own[key.name]));
@@ -252,6 +254,12 @@ impl SharedSettings {
         &self.kept
     }
 
+    /// Whether nothing expires by a default, because the node does not know its earlier settings.
+    #[must_use]
+    pub fn is_unconfirmed(&self) -> bool {
+        self.kept.iter().any(|kept| kept.is_assumed)
+    }
+
     /// The value in [`Self::kept`] for a broker key.
     #[must_use]
     pub fn kept_value(&self, key: &str) -> Option<&str> {
@@ -278,7 +286,13 @@ impl SharedSettings {
     /// The `delete_retention_hours` of the bucket, which belongs to all nodes.
     #[must_use]
     pub fn bucket_undo_hours(&self) -> u64 {
-        undo_hours(&self.in_force[UNDO_HOURS])
+        // A deletion stores its due time, so an assumed value would outlast the confirmation.
+        let values = if self.is_unconfirmed() {
+            &self.own
+        } else {
+            &self.in_force
+        };
+        undo_hours(&values[UNDO_HOURS])
     }
 
     /// The `delete_retention_hours` of this node's quarantine. A node with a full disk can lower it alone.
@@ -298,9 +312,15 @@ impl SharedSettings {
         }
     }
 
-    /// The change that publishes this node's values, unless the metadata already has them.
+    /// The change that publishes this node's values, unless the metadata already has them. `is_new` marks a
+    /// member that has not served yet.
     #[must_use]
-    pub fn publication(&self, dynamic: &DynamicConfig, metadata_voters: usize) -> Option<Change> {
+    pub fn publication(
+        &self,
+        dynamic: &DynamicConfig,
+        metadata_voters: usize,
+        is_new: bool,
+    ) -> Option<Change> {
         let is_assumed = |key| {
             self.kept
                 .iter()
@@ -308,6 +328,7 @@ impl SharedSettings {
         };
         let keys = self.own.keys().filter(|key| !is_assumed(**key));
         let pairs = keys.map(|key| format!("{key}={};", self.own_value(key)));
+        let pairs = pairs.chain(is_new.then(|| format!("{IS_NEW}=true;")));
         let text = format!(
             "{}{METADATA_VOTERS}={metadata_voters}",
             pairs.collect::<String>()

@@ -31,6 +31,18 @@ pub(super) const RULES: &[Rule] = &[
         },
     ),
     rule(
+        "retention-unconfirmed",
+        Warning,
+        "Check that it has all its former settings, and then set the retention. For the default, run \
+         `highwater config set --all-brokers log.retention.ms=7d`.",
+        |it| {
+            when(
+                it.now.cores.first()?.is_retention_unconfirmed,
+                "An earlier release has not recorded its retention, so no record expires by a default.",
+            )
+        },
+    ),
+    rule(
         "disk-slow",
         Notice,
         "The device is slow, shared or failing; `highwater doctor` measures it.",

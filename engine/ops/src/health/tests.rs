@@ -263,6 +263,7 @@ const CASES: &[Case] = &[
     (OTHERS, "peer-port-open", |it| it.core.exposure.peer_port = true),
     (OTHERS, "listeners-open", |it| it.core.exposure.listeners = true),
     (OTHERS, "protections-omitted", |it| it.core.exposure.omitted_keys = vec!["tls_crl_file".into()]),
+    (OTHERS, "retention-unconfirmed", |it| it.core.is_retention_unconfirmed = true),
     (OTHERS, "voter-never-joined", |it| it.controller().voters_never_joined = vec![3]),
     (OTHERS, "voters-in-one-rack", |it| it.controller().rack_of_majority = Some("a".into())),
     (OTHERS, "healing-held-back", |it| it.controller().is_healing_held_back = true),

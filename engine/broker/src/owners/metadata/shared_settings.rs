@@ -15,6 +15,8 @@ pub(super) struct Publication {
     logged: Vec<Difference>,
     logged_kept: Vec<Kept>,
     has_logged_changes: bool,
+    /// This process has passed the comparison with its cluster, and listens for clients.
+    pub is_serving: bool,
 }
 
 impl Publication {
@@ -33,7 +35,11 @@ impl Publication {
             .core
             .control()
             .map_or(0, |control| control.voters().voters.len());
-        let change = image.shared().publication(image.dynamic(), voters)?;
+        let is_new =
+            cx.core.control().is_some() && !self.is_serving && !image.has_served(cx.core.node_id());
+        let change = image
+            .shared()
+            .publication(image.dynamic(), voters, is_new)?;
         self.requested = Some((cx.now.monotonic_ns, image.version()));
         Some(change)
     }
@@ -58,7 +64,7 @@ impl Publication {
                 .iter()
                 .filter(|kept| !self.logged_kept.contains(kept))
             {
-                tracing::warn!("{kept}");
+                log_kept(kept);
             }
             self.logged_kept = shared.kept().to_vec();
         }
@@ -85,6 +91,23 @@ impl Publication {
         }
         let timed_out = error.is_some_and(|error| error.code == ErrorCode::RequestTimedOut);
         cx.core.image.version() != version || timed_out && cx.now.monotonic_ns > at_ns
+    }
+}
+
+fn log_kept(kept: &Kept) {
+    let (key, value) = (kept.key, &kept.value);
+    if kept.is_assumed {
+        tracing::warn!(
+            key,
+            value,
+            "an earlier release has not recorded this setting, so nothing expires by it. Check that the \
+             node has all its former settings, and then set log.retention.ms (docs/configuration.md)"
+        );
+    } else {
+        tracing::warn!(
+            "this node's configuration omits {key}, so the node keeps the earlier value {value:?}. Check \
+             that it was started with its file; to change the value, set {key} explicitly"
+        );
     }
 }
 

@@ -2,43 +2,36 @@
 //!
 //! A start can lack its file by mistake, so an omission never keeps less than the metadata has recorded:
 //! for this node, or for a node that has left the cluster. Only an explicit value does.
-
-use std::fmt;
+//!
+//! Standalone nodes published nothing up to 0.4.0. On such a directory nothing expires by a default until
+//! the operator confirms the configuration, which an explicit `log.retention.ms` does.
 
 use highwater_base::NodeId;
 use highwater_base::mutants::mutant;
 use highwater_membership::Cluster;
 
-use super::super::broker::{DynamicConfig, Layer};
-use super::keys::{RETENTION_MS, SharedKey};
+use super::super::broker::{DynamicConfig, Layer, UNDO_HOURS};
+use super::keys::{OFFSETS_RETENTION, RETENTION_MS, SharedKey};
 use super::published;
+
+const LONG_MAX: &str = "9223372036854775807";
+
+/// The values with which nothing expires, for a directory whose earlier values are unknown.
+const KEEPING_ALL: [(&str, &str); 5] = [
+    (RETENTION_MS, "-1"),
+    ("log.cleaner.min.compaction.lag.ms", LONG_MAX),
+    ("log.cleaner.delete.retention.ms", LONG_MAX),
+    (OFFSETS_RETENTION, "2147483647"),
+    (UNDO_HOURS, "87600"),
+];
 
 /// A value that replaces the built-in default of an omitted key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
     pub key: &'static str,
     pub value: String,
-    /// The metadata has no earlier value, and this one only deletes nothing. It is never published.
+    /// The earlier value is unknown, and this one only deletes nothing. It is never published.
     pub is_assumed: bool,
-}
-
-impl fmt::Display for Kept {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Kept { key, value, .. } = self;
-        if self.is_assumed {
-            write!(
-                out,
-                "this node has no configuration file, and the earlier release has not recorded its {key}, \
-                 so the node deletes no record by age. Start it with its file, or set {key}"
-            )
-        } else {
-            write!(
-                out,
-                "this node's configuration omits {key}, so the node keeps the earlier value {value:?}. \
-                 Check that it was started with its file; to change the value, set {key} explicitly"
-            )
-        }
-    }
 }
 
 /// What the metadata remembers for one node.
@@ -46,8 +39,10 @@ pub(super) struct Memory<'a> {
     pub node: NodeId,
     pub dynamic: &'a DynamicConfig,
     pub cluster: &'a Cluster,
-    /// The node has started without any file, on a directory with topics.
-    pub may_lack_its_file: bool,
+    /// The node has started on a directory with topics, and its configuration omits the retention.
+    pub needs_a_record: bool,
+    /// A release that publishes nothing has used the directory since the last publication.
+    pub is_record_outdated: bool,
 }
 
 impl Memory<'_> {
@@ -62,9 +57,10 @@ impl Memory<'_> {
             is_assumed,
         };
 
-        // Standalone nodes published nothing up to 0.4.0. Their file may have kept records for ever.
-        if key.name == RETENTION_MS && self.may_lack_its_file && self.is_unrecorded(key.name) {
-            return Some(kept("-1", true));
+        if self.is_unconfirmed()
+            && let Some((_, value)) = KEEPING_ALL.iter().find(|(name, _)| *name == key.name)
+        {
+            return Some(kept(value, true));
         }
 
         let last = published(self.dynamic, self.node, key.name);
@@ -90,11 +86,12 @@ impl Memory<'_> {
         node != self.node && self.cluster.node(node).is_none()
     }
 
-    /// Whether no node has published the key, and no run-time setting replaces it.
-    fn is_unrecorded(&self, name: &str) -> bool {
-        self.dynamic.in_force(self.node.0, name).is_none()
-            && self
-                .nodes()
-                .all(|node| published(self.dynamic, node, name).is_none())
+    /// Whether neither a publication nor a run-time setting says how long records are kept.
+    fn is_unconfirmed(&self) -> bool {
+        let has_published = |node| published(self.dynamic, node, RETENTION_MS).is_some();
+        let is_standalone = self.cluster.nodes().next().is_none();
+        self.needs_a_record
+            && self.dynamic.in_force(self.node.0, RETENTION_MS).is_none()
+            && (self.is_record_outdated && is_standalone || !self.nodes().any(has_published))
     }
 }

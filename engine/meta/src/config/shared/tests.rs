@@ -2,7 +2,6 @@ use highwater_base::{DiskId, TopicId};
 use highwater_membership::{Record, Registration};
 
 use super::*;
-use crate::config::node::ConfigFile;
 use crate::{Image, MetadataRecord};
 
 const TOPIC: TopicId = TopicId([1; 16]);
@@ -74,7 +73,7 @@ impl Log {
     fn publish(&mut self, node: i32, sets: Sets<'_>) {
         let image = self.image(node, sets);
         let Some(Change::Configure { changes, .. }) =
-            image.shared().publication(image.dynamic(), 3)
+            image.shared().publication(image.dynamic(), 3, false)
         else {
             panic!("node {node} has nothing new to publish");
         };
@@ -213,7 +212,7 @@ fn nodes_that_all_lose_their_files_keep_every_value() {
         }
         assert_eq!(image.shared().kept().len(), KEEPING.len());
         assert_eq!(image.shared().quarantine_hours(), 720);
-        assert_eq!(image.shared().publication(image.dynamic(), 3), None);
+        assert_eq!(image.shared().publication(image.dynamic(), 3, false), None);
     }
 }
 
@@ -277,31 +276,43 @@ fn one_node_empties_its_quarantine_but_not_the_bucket() {
 }
 
 #[test]
-fn a_directory_without_published_settings_keeps_its_records_until_it_has_a_file() {
+fn nothing_expires_on_a_directory_of_an_earlier_release_until_its_retention_is_set() {
     let mut log = Log::new();
     log.0.truncate(1);
-    let started_with = |log: &Log, text: &str| {
-        let file = ConfigFile {
-            path: "highwater.toml".into(),
-            text: text.to_owned(),
+    let started = |log: &Log, sets: Sets<'_>, follows_earlier_release| {
+        let config = NodeConfig {
+            follows_earlier_release,
+            ..NodeConfig::load(None, [], &pairs(sets)).expect("valid")
         };
-        let config = NodeConfig::load(Some(&file), [], &[]).expect("valid");
-        let mut image = log.image(1, &[]);
+        let mut image = log.image(1, sets);
         image.configure_node(&config);
         image
     };
-
-    let image = started_with(&log, "");
-    assert_eq!(retention_ms(&image), -1);
-    let Some(Change::Configure { changes, .. }) = image.shared().publication(image.dynamic(), 0)
-    else {
-        panic!("the other settings are published");
+    let publish = |log: &mut Log, image: Image| {
+        let Some(Change::Configure { changes, .. }) =
+            image.shared().publication(image.dynamic(), 0, false)
+        else {
+            panic!("the node has something to publish");
+        };
+        let text = changes[0].operations[0].2.as_deref().expect("a value");
+        log.set(Some(1), &[(PUBLISHED, text)]);
     };
-    let text = changes[0].operations[0].2.as_deref().expect("a value");
-    log.set(Some(1), &[(PUBLISHED, text)]);
 
-    assert_eq!(retention_ms(&started_with(&log, "")), -1);
-    assert_eq!(retention_ms(&started_with(&log, "cores = 1")), WEEK_MS);
+    let image = started(&log, &[], false);
+    assert_eq!(retention_ms(&image), -1);
+    assert_eq!(image.defaults().compaction_lag_ms(), i64::MAX);
+    assert_eq!(image.shared().quarantine_hours(), 87_600);
+    assert_eq!(image.shared().bucket_undo_hours(), 24);
+    publish(&mut log, image);
+    assert!(started(&log, &[], false).shared().is_unconfirmed());
+
+    let confirmed = started(&log, &[("log.retention.ms", "7d")], false);
+    assert_eq!(confirmed.shared().kept(), []);
+    publish(&mut log, confirmed);
+    assert_eq!(retention_ms(&started(&log, &[], false)), WEEK_MS);
+
+    // After a downgrade, the earlier release may have had another retention.
+    assert_eq!(retention_ms(&started(&log, &[], true)), -1);
 }
 
 #[test]
