@@ -170,14 +170,19 @@ def test_an_application_that_has_switched_keeps_its_rights(args):
     with two_nodes(args) as (east, west, mirror):
         command(east, "topic", "create", "invoices")
         grant(east, "billing", "--topic=invoices", "--transactional-id=billing")
-        grant(east, "leaver")
+        for user in ("billing", "leaver"):
+            grant(east, user)
         mirror.create("--acls").run(*PROMOTE, "--topic=invoices", "--timeout=60s")
 
         with while_down(west):
             for user in ("billing", "leaver"):
                 revoke(east, user)
         mirror.shows("right User:billing Read on TransactionalId billing")
+
+        # Its right on `orders` would give it the source's new records.
         assert acls(west) == {"billing:invoices", "billing:billing"}
+        warnings = [it for it in west.log if "ACL of a switched application" in it]
+        assert len(warnings) == 1 and "User:billing Read on Topic orders" in warnings[0], warnings
 
 
 @pytest.mark.middle
@@ -193,6 +198,70 @@ def test_the_way_back_follows_the_revocations_of_the_new_source(args):
         with while_down(east):
             revoke(west, "late")
         gets(east, "early:orders")
+
+
+@pytest.mark.middle
+def test_the_way_back_keeps_the_rights_that_the_standby_never_had(args):
+    with two_nodes(args) as (east, west, mirror):
+        mirror.create("--acls", "--quotas").run(*PROMOTE, "--timeout=60s")
+        for user in ("auditor", "covered", "Group:readers"):
+            grant(east, user)
+        command(east, "role", "add", "readers", "ann")
+        command(east, "quota", "set", "--user=auditor", "producer_byte_rate=3000")
+        grant(west, "covered", "--topic=*")
+
+        Mirror(east, west).create("--acls", "--quotas", "--yes").shows(UNDECIDED)
+        gets(east, "auditor:orders", "covered:orders", "covered:*", "readers:orders")
+        with while_down(east):
+            revoke(west, "covered")
+        gets(east, "auditor:orders", "covered:orders", "readers:orders")
+        assert "User:ann" in command(east, "role", "list")
+        assert "3000" in command(east, "quota", "list", "--json")
+
+
+@pytest.mark.middle
+def test_the_way_back_deletes_only_the_offsets_that_it_has_written(args):
+    with two_nodes(args) as (east, west, mirror):
+        command(east, "topic", "create", "invoices")
+        for topic in ("orders", "invoices"):
+            write(east, topic, 5)
+        commit(east, "billing", "orders", 2)
+        mirror.create().run(*PROMOTE, "--timeout=60s")
+        commit(east, "billing", "invoices", 3)
+        commit(west, "billing", "orders", 4)
+
+        back = Mirror(east, west).create("--yes")
+        until(lambda: committed(east, "billing", "orders") == 4, "the offset is copied", 60)
+        command(west, "group", "delete", "billing", "--yes")
+        back.run(*PROMOTE, "--timeout=60s")
+        assert [committed(east, "billing", it) for it in ("orders", "invoices")] == [-1, 3]
+
+
+@pytest.mark.middle
+def test_a_group_loses_only_the_settings_that_it_has_from_the_mirror(args):
+    own, changed, copied = ("share.auto.offset.reset", "share.record.lock.duration.ms",
+                            "share.delivery.count.limit")
+    with two_nodes(args) as (east, west, mirror):
+        def settings():
+            return " ".join(command(west, "group", "config", "workers").split())
+
+        command(east, "topic", "create", "jobs")
+        write(east, "jobs", 5)
+        command(west, "group", "config", "workers", f"{own}=earliest")
+        command(east, "group", "config", "workers", f"{own}=earliest", f"{changed}=21111",
+                f"{copied}=3")
+        with east.connect() as link:
+            assert Worker(link).take()
+        mirror.create()
+        until(lambda: "workers" in command(west, "group", "list"), "the group is copied", 60)
+        assert f"{copied} 3" in settings() and "21111" in settings()
+
+        mirror.run("pause")
+        command(east, "group", "config", "workers", *(f"--unset={it}" for it in (own, changed, copied)))
+        command(west, "group", "config", "workers", f"{changed}=22222")
+        mirror.run("resume")
+        until(lambda: f"{copied} 3" not in settings(), "the copied setting is unset", 60, 0.2)
+        assert f"{own} earliest" in settings() and "22222" in settings()
 
 
 @pytest.mark.gate

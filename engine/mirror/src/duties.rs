@@ -177,7 +177,8 @@ async fn follow_groups<H: Host>(
     survey.entries.extend(failures);
     if is_full || is_new {
         let topics = session.topics();
-        let removals = sites.follow_group_removals(&survey, (&topics, &ends), is_here);
+        let removals =
+            sites.follow_group_removals(&survey, (&topics, &ends), Actor::Copier, is_here);
         session.note(Duty::GroupRemovals, removals.await);
     }
     session.note(Duty::Groups, Ok(survey.entries));

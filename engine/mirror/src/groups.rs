@@ -3,26 +3,30 @@
 //! | the group's offset in this cluster | the mirror |
 //! |---|---|
 //! | is missing, or was copied | replaces it with the source's, at most the end of the copy |
-//! | was copied, and the source has deleted it | deletes it |
+//! | was written by this mirror, and the source has deleted it | deletes it |
 //! | was committed here | leaves it, and names the group in the account |
 //!
 //! The coordinator applies the last rule itself, so a commit that races with the copy stays too.
 
 mod removals;
 mod settings;
+mod written;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::ErrorCode;
 use highwater_base::mutants::mutant;
+use highwater_client::ClientError;
 use highwater_client::calls::CommittedOffset;
 use highwater_client::driver::Runtime;
 use highwater_client::group::TopicPartition;
 use highwater_meta::mirror::account::{Entry, Subject, Weight};
+use highwater_meta::mirror::ledger::Book;
 
 use crate::MirrorError;
 use crate::bulk::groups::{self, Group, Offsets, Standing};
 use crate::bulk::{pipelined, take};
+use crate::ledger::Ledger;
 use crate::sites::Sites;
 use crate::topics::Selection;
 
@@ -222,20 +226,63 @@ impl<R: Runtime> Sites<R> {
 
     /// Commits the missing offsets of the groups without members. Returns the entries of those that fail.
     pub(crate) async fn copy_offsets(&self, pairs: &[Pair]) -> Vec<Entry> {
-        let due = pairs
-            .iter()
-            .filter(|it| !it.missing.is_empty() && !it.here.may_have_members);
-        let failures = pipelined(due, async |pair: &Pair| {
-            let error = groups::commit(&self.local, &pair.here, pair.missing.clone())
-                .await
-                .err()?;
-            let entry = match groups::has_members(&error) {
-                true => has_members_here(),
-                false => MirrorError::Local(error).entry(Subject::Groups),
-            };
-            Some(entry.of_group(&pair.here.name))
+        let is_due = |it: &&Pair| !it.missing.is_empty() && !it.here.may_have_members;
+        let due: Vec<_> = pairs.iter().filter(is_due).collect();
+        if due.is_empty() {
+            return Vec::new();
+        }
+
+        // A failure of the ledger does not hold the offsets up, because a switch needs them.
+        let ledger = self.note_first_offsets(&due).await;
+        let results = pipelined(due, async |pair: &Pair| {
+            (
+                pair,
+                groups::commit(&self.local, &pair.here, pair.missing.clone()).await,
+            )
         });
-        failures.await.into_iter().flatten().collect()
+
+        let (mut entries, mut copied) = (Vec::new(), Vec::new());
+        for (pair, result) in results.await {
+            let entry = match result {
+                Ok(()) => {
+                    copied.push(pair);
+                    continue;
+                }
+                Err(error) if groups::has_members(&error) => has_members_here(),
+                Err(error) => MirrorError::Local(error).entry(Subject::Groups),
+            };
+            entries.push(entry.of_group(&pair.here.name));
+        }
+
+        // An offset that replaces another is noted only now, or a failed commit would pass for a copy.
+        let saved = async {
+            let mut ledger = ledger?;
+            for pair in copied {
+                written::add(&mut ledger, &pair.here.name, pair.missing.keys());
+            }
+            ledger.save(&self.local).await
+        };
+        if let Err(error) = saved.await {
+            let text = format!("copied offsets may stay when the source deletes them: {error}");
+            entries.push(note(&text).unknown());
+        }
+        entries
+    }
+
+    /// Notes the partitions in which the groups are about to get their first offsets. Nothing of this
+    /// cluster's own is there, and an interruption after the commit then leaves no unknown copy.
+    async fn note_first_offsets(&self, due: &[&Pair]) -> Result<Ledger, ClientError> {
+        let mut ledger = Ledger::load(&self.local, &self.mirror.name, Book::Groups).await?;
+        for pair in due {
+            let is_first = |at: &&TopicPartition| !pair.ours.offsets.contains_key(*at);
+            written::add(
+                &mut ledger,
+                &pair.here.name,
+                pair.missing.keys().filter(is_first),
+            );
+        }
+        ledger.save(&self.local).await?;
+        Ok(ledger)
     }
 
     /// The entries of the groups whose missing offsets this client may not commit. It changes nothing.

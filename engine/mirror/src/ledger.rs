@@ -75,6 +75,10 @@ impl Ledger {
         self.entries.get(&key).map(String::as_str)
     }
 
+    pub fn values(&self) -> impl Iterator<Item = &str> {
+        self.entries.values().map(String::as_str)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

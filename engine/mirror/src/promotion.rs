@@ -140,8 +140,12 @@ impl<R: Runtime> Sites<R> {
                 .await,
         );
         entries.extend(self.copy_offsets(&before.groups.pairs).await);
-        let removals =
-            self.follow_group_removals(&before.groups, (&before.topics, &before.ends), |_| true);
+        let removals = self.follow_group_removals(
+            &before.groups,
+            (&before.topics, &before.ends),
+            Actor::User,
+            |_| true,
+        );
         entries.extend(
             removals
                 .await

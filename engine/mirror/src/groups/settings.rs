@@ -7,8 +7,9 @@ use highwater_client::calls::{AlterConfig, AlterGroupConfigs, ConfigOperation, T
 use highwater_client::driver::Runtime;
 use highwater_meta::config::group::KEYS;
 use highwater_meta::mirror::account::{Entry, Subject, Weight};
-use highwater_meta::mirror::ledger::{Book, fingerprint};
+use highwater_meta::mirror::ledger::Book;
 
+use super::written::settings_key;
 use super::{GroupSurvey, Pair};
 use crate::MirrorError;
 use crate::bulk::settings::{Described, Kind, describe};
@@ -20,9 +21,31 @@ fn note(text: String) -> Entry {
     Entry::new(Subject::Settings, Weight::Note, text)
 }
 
+/// Whether a group has a setting from the mirror, and nobody has changed it since.
+fn is_copy(key: &str, ours: &Described, copied: &str) -> bool {
+    let value = ours.effective.get(key).filter(|_| ours.own.contains(key));
+    let mut words = copied.split(' ').filter_map(|word| word.split_once('='));
+    value.is_some_and(|value| words.any(|word| word == (key, value.as_str())))
+}
+
+/// The settings that a group has from the mirror once the changes are made, as `KEY=VALUE` words.
+fn copied_after(changes: &[AlterConfig], ours: &Described, copied: &str) -> String {
+    let word = |key: &str| match changes
+        .iter()
+        .find(|it| it.name == key)
+        .map(|it| &it.operation)
+    {
+        Some(ConfigOperation::Set(value)) => Some(format!("{key}={value}")),
+        Some(_) => None,
+        None => is_copy(key, ours, copied).then(|| format!("{key}={}", ours.effective[key])),
+    };
+    let words: Vec<_> = KEYS.iter().filter_map(|key| word(key.name)).collect();
+    words.join(" ")
+}
+
 /// The source's own settings that differ here, and the entries of those that are not copied.
 ///
-/// `copied` has the keys that the source had set before. A group that runs in this cluster keeps the
+/// `copied` has the settings that the mirror has written. A group that runs in this cluster keeps the
 /// settings that it has got here.
 fn changes(
     theirs: &Described,
@@ -50,7 +73,7 @@ fn changes(
     }
 
     for key in ours.own.difference(&theirs.own) {
-        if !has_moved && copied.split(' ').any(|it| it == key) {
+        if !has_moved && is_copy(key, ours, copied) {
             changes.push(AlterConfig {
                 name: key.clone(),
                 operation: ConfigOperation::Unset,
@@ -68,7 +91,7 @@ fn changes(
 /// How the settings of some groups differ between both clusters.
 struct Comparison {
     calls: Vec<AlterGroupConfigs>,
-    /// By group, the keys that the source sets, separated by spaces.
+    /// By group, the settings that it has from the mirror after the calls.
     keys: BTreeMap<String, String>,
     entries: Vec<Entry>,
 }
@@ -118,7 +141,10 @@ impl<R: Runtime> Sites<R> {
 
         if action == Action::Apply {
             for (group, keys) in keys {
-                ledger.set(fingerprint(&group), Some(&keys));
+                ledger.set(
+                    settings_key(&group),
+                    Some(keys.as_str()).filter(|it| !it.is_empty()),
+                );
             }
             let failure = ledger.save(&self.local).await.err();
             entries.extend(failure.map(|error| MirrorError::Local(error).entry(Subject::Settings)));
@@ -137,12 +163,10 @@ impl<R: Runtime> Sites<R> {
             let theirs = take(&mut theirs, group).map_err(MirrorError::Source);
             let found = match theirs.and_then(|theirs| Ok((theirs, take(&mut ours, group)?))) {
                 Ok((theirs, ours)) => {
-                    let copied = ledger.get(fingerprint(group)).unwrap_or_default();
+                    let copied = ledger.get(settings_key(group)).unwrap_or_default();
                     let (changes, found) =
                         changes(&theirs, &ours, copied, !pair.ours.local.is_empty());
-                    let known = KEYS.iter().map(|key| key.name);
-                    let set: Vec<_> = known.filter(|key| theirs.own.contains(*key)).collect();
-                    keys.insert(group.clone(), set.join(" "));
+                    keys.insert(group.clone(), copied_after(&changes, &ours, copied));
                     calls.extend((!changes.is_empty()).then(|| AlterGroupConfigs {
                         group: group.clone(),
                         changes,

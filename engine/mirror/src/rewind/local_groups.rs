@@ -95,6 +95,8 @@ impl<R: Runtime> Sites<R> {
     /// Lets the mirror replace the offsets that selected groups have committed in a topic before it became
     /// a copy. A group with members keeps its own.
     pub(super) async fn hand_over_offsets(&self, topic: &str) -> Result<(), MirrorError> {
+        self.forget_written_offsets(topic).await?;
+
         let selection = Selection::of(&self.mirror)?;
         for (group, mut standing) in self.local_groups(&|it| it == topic).await? {
             // While the topic is being rewound, a commit does not count as a local one.

@@ -75,14 +75,16 @@ impl Origin {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sighting {
     pub is_at_source: bool,
-    /// The mirror copies such rights.
+    /// The mirror would make exactly this right, or may have made it before the source revoked it.
     pub is_in_scope: bool,
 }
 
 fn next_origin(former: Option<Origin>, seen: Sighting, inherits: bool) -> Option<Origin> {
     let is_inherited = inherits && seen.is_in_scope;
     match (former, seen.is_at_source) {
-        (Some(Origin::Copied | Origin::Doubtful), true) => Some(Origin::Copied),
+        (Some(Origin::Copied), true) => former,
+        (Some(Origin::Doubtful), true) if seen.is_in_scope => Some(Origin::Copied),
+        (Some(Origin::Doubtful), true) => former,
         (_, true) if is_inherited => Some(Origin::Copied),
         (_, true) => Some(Origin::Shared),
         (Some(Origin::Copied), false) if inherits => Some(Origin::Doubtful),

@@ -42,7 +42,16 @@ impl<R: Runtime> Sites<R> {
                 }
 
                 match self.alter_quota(entity, key, None).await {
-                    None => origins.set(quota, None),
+                    None => {
+                        let mirror = &self.mirror.name;
+                        tracing::info!(
+                            mirror,
+                            ?entity,
+                            ?key,
+                            "removed a quota that the source has deleted"
+                        );
+                        origins.set(quota, None);
+                    }
                     Some(why) => {
                         let text = format!(
                             "a quota of {entity:?} that the source has removed stays: {why}"

@@ -5,6 +5,9 @@
 //! * A denial that limits a permission which only this cluster has. Removing it would allow what neither
 //!   cluster has allowed.
 //! * A denial that any broker of the source still lists, or may list.
+//!
+//! A switched application does lose a revoked ACL on a topic that is still being copied. It would otherwise
+//! go on getting the source's new records.
 
 use std::collections::BTreeSet;
 
@@ -152,9 +155,12 @@ impl Round {
             if self.switched.owns(acl) {
                 continue;
             }
+            // If a wider ACL of the source merely covers this one, the source may never have had it.
+            let is_at_source = grounds.support(acl);
+            let is_only_covered = is_at_source && !self.theirs.acls.contains(acl);
             let seen = Sighting {
-                is_at_source: grounds.support(acl),
-                is_in_scope: wanted.contains(acl) || scope.contains(acl),
+                is_at_source,
+                is_in_scope: wanted.contains(acl) || scope.contains(acl) && !is_only_covered,
             };
             let origin = self.origins.observe(Right::Acl(acl), seen);
             if seen.is_at_source {
@@ -200,11 +206,32 @@ impl Round {
 }
 
 impl<R: Runtime> Sites<R> {
+    fn log_removal(&self, round: &Round, acl: &Acl) {
+        let (mirror, right) = (&self.mirror.name, described(acl));
+        if acl.permission == Permission::Allow && round.switched.has_principal(&acl.principal) {
+            tracing::warn!(
+                mirror,
+                ?right,
+                "removed an ACL of a switched application, because the source has revoked it and the topic \
+                 is still being copied; if the application needs the ACL, grant it again at the source"
+            );
+        } else {
+            let permission = acl.permission;
+            tracing::info!(
+                mirror,
+                ?right,
+                ?permission,
+                "removed an ACL that the source has deleted"
+            );
+        }
+    }
+
     async fn delete_acls(&self, round: &mut Round, acls: &[Acl]) -> Result<(), MirrorError> {
         for page in acls.chunks(PAGE_MAX) {
             let filters = page.iter().map(AclFilter::exactly).collect();
             self.local.call(Target::Any, &DeleteAcls(filters)).await?;
             for acl in page {
+                self.log_removal(round, acl);
                 round.ours.acls.remove(acl);
                 round.origins.set(Right::Acl(acl), None);
             }
@@ -290,6 +317,12 @@ impl<R: Runtime> Sites<R> {
                     .push(Entry::new(Subject::Rights, Weight::Fault, text));
                 continue;
             }
+            let mirror = &self.mirror.name;
+            tracing::info!(
+                mirror,
+                ?membership,
+                "removed a member that the source's role has lost"
+            );
             round.origins.set(Right::Member(&membership), None);
             round.ours.members.remove(&membership);
         }
