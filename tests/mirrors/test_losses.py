@@ -123,6 +123,27 @@ def test_records_that_the_source_would_delete_on_arrival_are_a_loss(args):
 
 
 @pytest.mark.middle
+def test_records_that_the_source_would_delete_by_size_or_by_key_are_a_loss(args):
+    with sites(args, cores=1) as (old, new, mirror):
+        command(old, "topic", "create", "sized", "roomy", "--config=retention.bytes=5000")
+        command(old, "topic", "create", "keyed", COMPACTED)
+        mirror.create().run(*PROMOTE)
+        for topic, count in (("sized", 100), ("roomy", 10), ("keyed", 20)):
+            command(new, "config", "set", topic, "retention.bytes=-1", "cleanup.policy=delete", "--yes")
+            write(new, topic, count)
+
+        # Each value has 100 bytes, so at most 50 records fit.
+        keyed, sized = sorted(lost(roll_back(mirror, "--yes", code=1)))
+        assert keyed == ("keyed", 20, None) and sized[0] == "sized" and 50 <= sized[1] < 75, sized
+        assert "without up to" in mirror.run("rollback", "--dry-run", code=1)
+        assert [bounds(old, it) for it in ("sized", "roomy", "keyed")] == 3 * [[0, 0]]
+
+        command(old, "config", "set", "sized", "retention.bytes=50000")
+        assert lost(roll_back(mirror, "--yes", "--accept-loss")) == [keyed]
+        assert bounds(old, "sized") == [0, 100]
+
+
+@pytest.mark.middle
 def test_a_deleted_topic_is_a_loss_unless_the_mirror_accepts_it(args):
     with sites(args, cores=1) as (old, new, mirror):
         command(old, "topic", "create", "gone", "app-repartition")

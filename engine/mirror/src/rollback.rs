@@ -8,6 +8,7 @@
 //! goes on as a dry run.
 
 mod choice;
+mod cleanup;
 mod groups;
 mod losses;
 mod marks;

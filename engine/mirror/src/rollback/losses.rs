@@ -1,8 +1,8 @@
 //! Counts what the applications have written here, and a rollback can no longer bring to the source.
 //!
-//! Deleted records show in the log start, and those that the source would delete in their timestamps. A
-//! purged tombstone leaves no trace, because a gap may as well be a transaction marker or a replaced value.
-//! But its key then has a value at the source, and no record here.
+//! Deleted records show in the log start, and [`cleanup`](super::cleanup) counts those that the source
+//! would delete. A purged tombstone leaves no trace, because a gap may as well be a transaction marker or a
+//! replaced value. But its key then has a value at the source, and no record here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -13,12 +13,11 @@ use highwater_client::calls::{DescribeCompaction, DescribeLogDirs};
 use highwater_client::driver::Runtime;
 use highwater_client::group::TopicPartition;
 use highwater_meta::mirror::account::{Entry, Subject, Weight};
-use highwater_meta::mirror::settings::Settings;
 
 use super::records::{Log, Records};
 use super::{PARTITIONS_AT_ONCE, failure, marks};
 use crate::MirrorError;
-use crate::bulk::partitions::{Bound, bounds, offsets_since};
+use crate::bulk::partitions::{Bound, bounds};
 use crate::bulk::{pipelined, take};
 use crate::sites::{Sites, offset};
 use crate::topics::delete_retention_ms;
@@ -31,6 +30,8 @@ const KEYS_MAX: usize = 10_000_000;
 pub enum Amount {
     /// Offsets whose records the source does not get.
     Offsets(u64),
+    /// An upper bound of the offsets whose records the source takes and then deletes.
+    OffsetsAtMost(u64),
     /// Keys that this cluster has deleted, and that keep a value at the source.
     Keys(u64),
     Unknown,
@@ -48,7 +49,7 @@ pub struct Loss {
 }
 
 impl Loss {
-    fn at(at: &TopicPartition, amount: Amount, text: &str) -> Loss {
+    pub(super) fn at(at: &TopicPartition, amount: Amount, text: &str) -> Loss {
         Loss {
             topic: at.topic.clone(),
             partition: Some(at.partition),
@@ -87,23 +88,12 @@ pub(super) struct Count {
 impl Count {
     /// Replaces the results of an earlier comparison of keys with those of this count.
     pub fn replace_keys_in(&mut self, earlier: &mut Vec<Loss>) {
-        let is_of_keys =
-            |loss: &Loss| loss.partition.is_some() && !matches!(loss.amount, Amount::Offsets(_));
+        let is_of_keys = |loss: &Loss| {
+            loss.partition.is_some() && matches!(loss.amount, Amount::Keys(_) | Amount::Unknown)
+        };
         earlier.retain(|loss| !is_of_keys(loss));
         earlier.extend(self.losses.drain(..).filter(is_of_keys));
     }
-}
-
-/// How long a topic keeps its records; `None` if for ever.
-fn retention_ms(settings: &Settings) -> Option<i64> {
-    settings
-        .get("cleanup.policy")
-        .filter(|it| it.contains("delete"))?;
-    settings
-        .get("retention.ms")?
-        .parse()
-        .ok()
-        .filter(|ms| *ms >= 0)
 }
 
 impl<R: Runtime> Sites<R> {
@@ -200,40 +190,6 @@ impl<R: Runtime> Sites<R> {
         Ok(None)
     }
 
-    /// The records from an offset on that this cluster keeps, and that the source would take and delete.
-    async fn expired_at_source(
-        &self,
-        log: &Log<'_>,
-        from: i64,
-    ) -> Result<Option<Loss>, MirrorError> {
-        let is_shorter =
-            |ms: &i64| retention_ms(&log.topic.local_settings).is_none_or(|here| here > *ms);
-        let limit_ms = retention_ms(&log.topic.settings).filter(is_shorter);
-        let Some(limit_ms) =
-            limit_ms.filter(|_| from < log.offsets.end && !log.is_stamped_by_source())
-        else {
-            return Ok(None);
-        };
-
-        let cutoff = [(
-            log.at.clone(),
-            self.local.now().wall_ms.saturating_sub(limit_ms),
-        )]
-        .into();
-        let first_kept = match take(&mut offsets_since(&self.local, &cutoff).await, &log.at)? {
-            ..0 => log.offsets.end,
-            found => found.min(log.offsets.end),
-        };
-        Ok((first_kept > from).then(|| {
-            let count = first_kept - from;
-            let text = format!(
-                "{count} offsets are older than retention.ms at the source, which is {limit_ms}; \
-                 raise it there"
-            );
-            Loss::at(&log.at, Amount::Offsets(count as u64), &text)
-        }))
-    }
-
     async fn losses_of(
         &self,
         log: &Log<'_>,
@@ -255,7 +211,7 @@ impl<R: Runtime> Sites<R> {
             );
             losses.push(Loss::at(&log.at, Amount::Offsets(count as u64), &text));
         }
-        losses.extend(self.expired_at_source(log, from.max(start)).await?);
+        losses.extend(self.deleted_at_source(log, start, from.max(start)).await?);
 
         // Both logs are read in full, so that happens only where compaction may have passed the switch.
         let may_have_purged = match passes.get(&log.at) {

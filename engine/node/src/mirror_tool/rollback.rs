@@ -130,7 +130,7 @@ fn offsets_of(it: &Rollback) -> (Table, Vec<Value>) {
 fn losses_of(it: &Rollback) -> Vec<Value> {
     let documents = it.losses.iter().map(|loss| {
         let (offsets, keys) = match loss.amount {
-            Amount::Offsets(count) => (Some(count), None),
+            Amount::Offsets(count) | Amount::OffsetsAtMost(count) => (Some(count), None),
             Amount::Keys(count) => (None, Some(count)),
             Amount::Unknown => (None, None),
         };
@@ -142,16 +142,18 @@ fn losses_of(it: &Rollback) -> Vec<Value> {
 /// A phrase such as "300 offsets and the deletion of 1 key"; `None` without a loss.
 fn total_loss(it: &Rollback) -> Option<String> {
     let (mut offsets, mut keys, mut is_partial) = (0, 0, false);
+    let mut bound = "";
     for loss in &it.losses {
         match loss.amount {
             Amount::Offsets(count) => offsets += count,
+            Amount::OffsetsAtMost(count) => (offsets, bound) = (offsets + count, "up to "),
             Amount::Keys(count) => keys += count,
             Amount::Unknown => is_partial = true,
         }
     }
 
     let mut parts = Vec::new();
-    parts.extend((offsets > 0).then(|| counted(offsets, "offset")));
+    parts.extend((offsets > 0).then(|| format!("{bound}{}", counted(offsets, "offset"))));
     parts.extend((keys > 0).then(|| format!("the deletion of {}", counted(keys, "key"))));
     parts.extend(is_partial.then(|| "an unknown number of records".to_owned()));
     (!parts.is_empty()).then(|| parts.join(" and "))
