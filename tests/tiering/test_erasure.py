@@ -170,6 +170,87 @@ def test_a_purged_topic_is_in_no_file(args: Namespace, path: Path) -> None:
         assert holders(path, "never-tiered") == []
 
 
+def turn_tiering_off(server: Any) -> None:
+    command(server, "config", "set", "people", "remote.storage.enable=false",
+            "remote.log.delete.on.disable=true", "--yes", "--accept-loss")
+
+
+@pytest.mark.middle
+def test_a_purge_finds_a_topic_that_was_deleted_after_its_tiering(args: Namespace, path: Path) -> None:
+    with running(args, path / "data", sets=with_bucket(path)) as broker:
+        command(broker, "topic", "create", "people", "-p1", TIERED)
+        fill(broker)
+        wait_for_upload(broker)
+        turn_tiering_off(broker)
+        command(broker, "topic", "delete", "people", "--yes")
+        until(lambda: places(path) == {"quarantine", "bucket"}, lambda: str(holders(path)))
+
+        command(broker, "tier", "purge", "--deleted", "--yes")
+        assert holders(path / "data") == []
+        until(lambda: not holders(path), lambda: str(holders(path)))
+
+
+@pytest.mark.middle
+def test_an_erasure_fails_while_an_earlier_topic_of_its_name_exists(args: Namespace, path: Path) -> None:
+    def remedies(report: Any) -> list[str]:
+        assert {it["place"] for it in report["left"]} == {"earlier-topic"}, report
+        return sorted(it["detail"].split("`")[1] for it in report["left"])
+
+    purge = "highwater tier purge --deleted"
+    with running(args, path / "data", sets=with_bucket(path)) as broker:
+        for settings in ([TIERED], []):
+            command(broker, "topic", "create", "people", "-p1", COMPACTED, *settings)
+            fill(broker)
+            if settings:
+                wait_for_upload(broker)
+            command(broker, "topic", "delete", "people", "--yes")
+        until(lambda: places(path) == {"quarantine", "bucket"}, lambda: str(holders(path)))
+        command(broker, "topic", "create", "people", "-p1", COMPACTED)
+        fill(broker)
+
+        local = max(os.listdir(path / "data/quarantine"))
+        expected = [f"highwater log quarantine purge DIR {local}", purge, purge]
+        assert remedies(erase(broker, "--dry-run")) == expected
+        assert remedies(erase(broker, "--yes", code=1)) == expected
+        assert values(broker) == sorted(OTHERS)
+
+        # Now only the bucket's catalogs have the name, and a topic of another name is not held up.
+        command(broker, "log", "quarantine", "purge", path / "data", "--deleted")
+        assert remedies(erase(broker, "--yes", code=1)) == [purge]
+        command(broker, "topic", "create", "other", "-p1", COMPACTED)
+        command(broker, "topic", "erase", "other", "--key=ann", "--yes")
+
+        command(broker, "tier", "purge", "--deleted", "--yes")
+        erase(broker, "--yes")
+        assert holders(path) == []
+
+
+@pytest.mark.middle
+def test_an_erasure_ends_the_undo_of_other_records_only_with_consent(args: Namespace, path: Path) -> None:
+    with running(args, path / "data", sets=with_bucket(path)) as broker:
+        command(broker, "topic", "create", "people", "-p1", f"{COMPACTED},delete", TIERED)
+        produce(broker, "bob:deleted-by-mistake", "cy:too")
+        wait_for_upload(broker)
+        command(broker, "topic", "delete-records", "people", "--all", "--yes")
+
+        for mode in ("--dry-run", "--yes"):
+            refusal = command(broker, *ERASE, mode, code=1)
+            assert "2 records" in refusal and "--accept-loss" in refusal, refusal
+        assert erase(broker, "--dry-run", "--accept-loss")["restorable_records"] == 2
+        assert holders(path / "bucket", "deleted-by-mistake")
+
+        erase(broker, "--yes", "--accept-loss")
+        assert holders(path, "deleted-by-mistake") == []
+        assert erase(broker, "--yes")["restorable_records"] == 0
+
+        fill(broker)
+        wait_for_upload(broker)
+        turn_tiering_off(broker)
+        assert "an unknown number of records" in command(broker, *ERASE, "--yes", code=1)
+        erase(broker, "--yes", "--accept-loss")
+        assert holders(path) == []
+
+
 @pytest.mark.gate
 def test_a_startup_wipes_what_a_crash_has_left_in_the_journal(args: Namespace, path: Path) -> None:
     with running(args, path / "data", sets=NODE, cores=1) as broker:
@@ -264,11 +345,15 @@ def test_a_cluster_is_clean_only_when_every_node_is(args: Namespace, path: Path)
         procedures.place_topic(cluster, "people", [1, 2, 3], COMPACTED, TIERED)
         command(cluster, "topic", "create", "gone", "-p1", TIERED)
         produce(cluster, "bob:of-a-deleted-topic", topic="gone")
+        until(lambda: holders(path / "bucket", "of-a-deleted-topic"), "the topic is uploaded")
         fill(cluster)
         wait_for_upload(cluster)
         procedures.wait_until_whole(cluster)
         command(cluster, "partition", "move", "people", 0, "--to=1,2")
         until(lambda: "quarantine" in places(path / "3"), "node 3 has set its replica aside")
+
+        command(cluster, "config", "set", "gone", "remote.storage.enable=false",
+                "remote.log.delete.on.disable=true", "--yes", "--accept-loss")
 
         cluster[3].kill()
         report = erase(cluster, "--yes", "--timeout=3s", code=1)

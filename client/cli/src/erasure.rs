@@ -39,6 +39,8 @@ pub(crate) struct Nodes {
     journals: BTreeMap<i32, Journal>,
     /// The copies that the nodes have removed so far.
     pub removed: Vec<FoundCopy>,
+    /// The files of earlier topics of this name, as of the last round. No round removes them.
+    pub earlier: Vec<FoundCopy>,
     /// The nodes that have responded in the last round.
     pub checked: BTreeSet<i32>,
     pub uses_bucket: bool,
@@ -57,6 +59,7 @@ impl Nodes {
             },
             journals: BTreeMap::new(),
             removed: Vec::new(),
+            earlier: Vec::new(),
             checked: BTreeSet::new(),
             uses_bucket: false,
             purged_ms: 0,
@@ -69,6 +72,7 @@ impl Nodes {
     /// A node has rejected the erasure.
     pub async fn round(&mut self, client: &Client) -> Result<Vec<FoundCopy>, CommandError> {
         self.checked.clear();
+        self.earlier.clear();
         let brokers = match list_brokers(client).await {
             Ok(brokers) if !brokers.is_empty() => brokers,
             Ok(_) => return Ok(vec![unknown(None, "it lists no node")]),
@@ -127,14 +131,19 @@ impl Nodes {
         self.purged_ms = self.purged_ms.max(report.purged_ms);
         self.request.deleted_topics.extend(report.deleted_topics);
 
-        // A last copy may stay for good, and nothing of it returns to the journal.
-        let is_file = |copy: &FoundCopy| copy.place != Place::Journal && !copy.may_be_last;
-        let has_files = report.copies.iter().any(is_file);
         let of_node = report.copies.into_iter().map(|copy| FoundCopy {
             node: Some(node),
             ..copy
         });
-        let (removed, mut left): (Vec<_>, Vec<_>) = of_node.partition(|copy| copy.is_removed);
+        let (earlier, own): (Vec<_>, Vec<_>) =
+            of_node.partition(|it| it.place == Place::EarlierTopic);
+        self.earlier.extend(earlier);
+
+        // A last copy may stay for good, and nothing of it returns to the journal.
+        let is_file = |copy: &FoundCopy| copy.place != Place::Journal && !copy.may_be_last;
+        let has_files = own.iter().any(is_file);
+        let (removed, mut left): (Vec<_>, Vec<_>) =
+            own.into_iter().partition(|copy| copy.is_removed);
         self.removed.extend(removed);
         if self.request.validate_only {
             return left;

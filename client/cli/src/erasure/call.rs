@@ -36,6 +36,7 @@ pub(crate) struct EraseCopies {
     /// The node's time of the first request with `wipes_journal`.
     pub since_ns: Option<i64>,
     /// Checks that the partitions of `extents` have followed the purge of this time, and nothing else.
+    /// Without partitions, it looks for the objects of earlier topics of this name.
     pub checks_purge_ms: Option<i64>,
 }
 
@@ -48,6 +49,8 @@ pub(crate) enum Place {
     SetAside,
     Journal,
     Bucket,
+    /// A deleted topic that had the same name. Only its own purge removes it.
+    EarlierTopic,
     /// A node that has not responded, so all its places are unknown.
     Node,
 }
@@ -60,13 +63,19 @@ impl Place {
             Place::SetAside => "set-aside",
             Place::Journal => "journal",
             Place::Bucket => "bucket",
+            Place::EarlierTopic => "earlier-topic",
             Place::Node => "node",
         }
     }
 
     /// A place of a later release counts as a replica, which an erasure waits for.
     fn of(name: &str) -> Place {
-        let known = [Place::SetAside, Place::Journal, Place::Bucket];
+        let known = [
+            Place::SetAside,
+            Place::Journal,
+            Place::Bucket,
+            Place::EarlierTopic,
+        ];
         let found = known.into_iter().find(|place| place.name() == name);
         found.unwrap_or(Place::Replica)
     }

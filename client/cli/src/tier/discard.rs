@@ -10,8 +10,9 @@ use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, some_of};
 use crate::erasure::{FoundCopy, Nodes, Place, count_of, set_aside};
-use crate::output::{counted, line, print_either};
-use crate::topic::{compaction, tiers};
+use crate::output::{line, print_either};
+use crate::topic::compaction;
+use crate::topic::tiers::{amount, count};
 
 pub const PURGE_HELP: &str = "\
 It also removes the copies on the nodes: in journals, in quarantine, and segments with only deleted records.
@@ -53,24 +54,6 @@ pub struct AcceptArguments {
     confirmation: Confirmation,
     #[command(flatten)]
     common: Common,
-}
-
-/// The sum over all partitions. `None` unless each leader knows its part.
-async fn count(client: &Client, topic: &str, of: fn(&TierState) -> Option<u64>) -> Option<u64> {
-    client.refresh(None).await.ok()?;
-    let states = tiers::states(client, topic).await;
-    let partitions = client
-        .with_metadata(|known| known.partition_count(topic))
-        .ok()?;
-    (0..partitions)
-        .map(|partition| of(states.get(&partition)?))
-        .sum()
-}
-
-fn amount(records: Option<u64>) -> String {
-    records.map_or("an unknown number of records".to_owned(), |count| {
-        counted(count, "record")
-    })
 }
 
 fn report(

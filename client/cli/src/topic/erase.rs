@@ -19,7 +19,7 @@ use highwater_client::producer::ProducerSettings;
 use self::report::Report;
 use self::search::{Found, Tombstone};
 use self::waiting::Erasure;
-use super::compaction;
+use super::{compaction, tiers};
 use crate::CommandError;
 use crate::arguments::{Common, duration};
 use crate::confirmation::{Confirmation, some_of};
@@ -36,6 +36,10 @@ Examples:
   highwater topic erase customers --key ann --dry-run
   highwater topic erase customers --key ann --key bob --yes";
 
+/// How long the count of restorable records waits for leaders that are still reading the bucket.
+const COUNT_WAIT_MS: u64 = 10_000;
+const COUNT_POLL: Duration = Duration::from_millis(200);
+
 type Keys = BTreeSet<Vec<u8>>;
 
 #[derive(Debug, Args)]
@@ -48,7 +52,8 @@ pub struct EraseArguments {
     /// The same in hexadecimal, for a key that is no text.
     #[arg(long = "key-hex", value_name = "HEX", value_parser = hex_key)]
     hex_keys: Vec<Box<[u8]>>,
-    /// Also remove set-aside files that may be the last copy of other records, such as a corrupt replica.
+    /// Also give up other records: deleted ones that the bucket can still restore, and those whose last
+    /// copy may be a set-aside file, such as a corrupt replica.
     #[arg(long)]
     accept_loss: bool,
     /// How long to wait for the last copy to go.
@@ -75,7 +80,7 @@ pub(super) async fn run(arguments: &EraseArguments) -> Result<(), CommandError> 
         .collect();
 
     // All checks precede the first tombstone. The first round checks the rights and the floor.
-    let lag_ms = check_settings(&client, topic).await?;
+    let (lag_ms, is_tiered) = check_settings(&client, topic).await?;
     let mut nodes = Nodes::new(Some(topic.clone()));
     nodes.round(&client).await?;
     if nodes.uses_bucket {
@@ -88,6 +93,19 @@ pub(super) async fn run(arguments: &EraseArguments) -> Result<(), CommandError> 
     let mut found = search::search(&client, topic, &keys).await?;
     nodes.request.extents = extents(&client, topic, &keys, &found).await?;
     let mut report = plan(topic, &keys, &found, &nodes.round(&client).await?);
+    let (earlier, own): (Vec<_>, Vec<_>) = waiting::former_objects(&client, &nodes)
+        .await
+        .into_iter()
+        .partition(|copy| copy.place == Place::EarlierTopic);
+    report
+        .left
+        .extend(nodes.earlier.iter().cloned().chain(earlier));
+    // Nobody counts the objects from before tiered storage was turned off.
+    if own.iter().any(|copy| copy.may_be_last) {
+        report.restorable = None;
+    } else if is_tiered {
+        report.restorable = count_restorable(&client, topic).await;
+    }
     check_losses(arguments, &report)?;
 
     if arguments.confirmation.allows(&report.action(&nodes))? {
@@ -117,8 +135,8 @@ pub(super) async fn run(arguments: &EraseArguments) -> Result<(), CommandError> 
     Ok(())
 }
 
-/// Returns `min.compaction.lag.ms`.
-async fn check_settings(client: &Client, topic: &str) -> Result<i64, CommandError> {
+/// Returns `min.compaction.lag.ms`, and whether the topic is tiered.
+async fn check_settings(client: &Client, topic: &str) -> Result<(i64, bool), CommandError> {
     client.topic_partitions(topic).await?;
     let resource = ConfigResource::Topic(topic.to_owned());
     let entries = client
@@ -136,18 +154,30 @@ async fn check_settings(client: &Client, topic: &str) -> Result<i64, CommandErro
              `highwater topic delete-records`"
         )));
     }
-    if value("remote.storage.enable") == Some("true")
-        && value("remote.log.copy.disable") == Some("true")
-    {
+    let is_tiered = value("remote.storage.enable") == Some("true");
+    if is_tiered && value("remote.log.copy.disable") == Some("true") {
         return Err(CommandError::Failed(format!(
             "topic {topic} has remote.log.copy.disable=true, so its backup cannot be replaced; unset that, \
              or turn tiered storage off"
         )));
     }
     let lag_ms = value("min.compaction.lag.ms").and_then(|text| text.parse().ok());
-    lag_ms.ok_or_else(|| {
+    let lag_ms = lag_ms.ok_or_else(|| {
         CommandError::Failed(format!("min.compaction.lag.ms of topic {topic} is unknown"))
-    })
+    })?;
+    Ok((lag_ms, is_tiered))
+}
+
+/// The dropped records whose undo the erasure ends. `None` if a leader does not know its part in time.
+async fn count_restorable(client: &Client, topic: &str) -> Option<u64> {
+    let deadline_ns = client.now().plus_ms(COUNT_WAIT_MS);
+    loop {
+        let records = tiers::count(client, topic, |state| state.restorable_records).await;
+        if records.is_some() || client.now().reached(deadline_ns) {
+            return records;
+        }
+        tokio::time::sleep(COUNT_POLL).await;
+    }
 }
 
 /// Where a partition has no tombstone of a key, earlier passes may have removed its values and the
@@ -206,6 +236,7 @@ fn plan(topic: &str, keys: &Keys, found: &Found, on_nodes: &[FoundCopy]) -> Repo
         values: records().map(|it| it.values).sum(),
         partitions: with_values.map(|(index, _)| *index).collect(),
         tombstones: records().filter(|it| it.needs_tombstone()).count(),
+        restorable: Some(0),
         is_executed: false,
         set_aside: set_aside(on_nodes),
         left: silent.cloned().collect(),
@@ -215,16 +246,29 @@ fn plan(topic: &str, keys: &Keys, found: &Found, on_nodes: &[FoundCopy]) -> Repo
 fn check_losses(arguments: &EraseArguments, report: &Report) -> Result<(), CommandError> {
     let last_copies = report.set_aside.iter().filter(|copy| copy.may_be_last);
     let last_copies: Vec<FoundCopy> = last_copies.cloned().collect();
-    if last_copies.is_empty() || arguments.accept_loss {
-        return Ok(());
+    let mut losses = Vec::new();
+    if let Some(dropped) = report.dropped() {
+        losses.push(format!(
+            "the erasure also removes {dropped}, whatever their keys. Restore those that you need with \
+             `highwater cluster restore --until`"
+        ));
+    }
+    if !last_copies.is_empty() {
+        let names: Vec<String> = last_copies.iter().map(FoundCopy::text).collect();
+        losses.push(format!(
+            "{} may have the keys, but also the last copy of other records ({}). Save those with \
+             `highwater log dump`",
+            count_of(&last_copies),
+            some_of(&names),
+        ));
     }
 
-    let names: Vec<String> = last_copies.iter().map(FoundCopy::text).collect();
+    if losses.is_empty() || arguments.accept_loss {
+        return Ok(());
+    }
     Err(CommandError::Failed(format!(
-        "nothing was changed: {} may have the keys, but also the last copy of other records ({}). Save \
-         those with `highwater log dump`, and then pass --accept-loss",
-        count_of(&last_copies),
-        some_of(&names),
+        "nothing was changed: {}, and then pass --accept-loss",
+        losses.join("; ")
     )))
 }
 

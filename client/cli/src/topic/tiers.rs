@@ -6,7 +6,7 @@ use highwater_client::calls::{DescribeTiers, TierState};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::{Value, json};
 
-use crate::output::{Lean, Table, line, or_dash, size};
+use crate::output::{Lean, Table, counted, line, or_dash, size};
 
 pub(super) fn document(state: &TierState) -> Value {
     json!({
@@ -86,4 +86,27 @@ pub(super) fn text(states: &BTreeMap<i32, TierState>) -> String {
 /// The states of the partitions whose leaders respond.
 pub(crate) async fn states(client: &Client, topic: &str) -> BTreeMap<i32, TierState> {
     super::compaction::of_leaders(client, topic, DescribeTiers).await
+}
+
+/// The sum over all partitions. `None` unless each leader knows its part.
+pub(crate) async fn count(
+    client: &Client,
+    topic: &str,
+    of: fn(&TierState) -> Option<u64>,
+) -> Option<u64> {
+    client.refresh(None).await.ok()?;
+    let states = states(client, topic).await;
+    let partitions = client
+        .with_metadata(|known| known.partition_count(topic))
+        .ok()?;
+    (0..partitions)
+        .map(|partition| of(states.get(&partition)?))
+        .sum()
+}
+
+/// A result of [`count`] in words.
+pub(crate) fn amount(records: Option<u64>) -> String {
+    records.map_or("an unknown number of records".to_owned(), |count| {
+        counted(count, "record")
+    })
 }

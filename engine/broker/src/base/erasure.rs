@@ -72,6 +72,8 @@ pub enum Place {
     SetAside,
     Journal,
     Bucket,
+    /// Files or objects of a deleted topic that had the same name. Only its own purge removes them.
+    EarlierTopic,
 }
 
 impl Place {
@@ -82,6 +84,7 @@ impl Place {
             Place::SetAside => "set-aside",
             Place::Journal => "journal",
             Place::Bucket => "bucket",
+            Place::EarlierTopic => "earlier-topic",
         }
     }
 }

@@ -154,7 +154,15 @@ fn respond(cx: &mut Context<'_>, pending: Pending) {
             response.uses_bucket = tiers.live.contains_key(id) || has_retired_objects(cx.core, *id);
             response.purged_ms = tiers.archive.orders(*id).purged_ms;
         }
-        Subject::Deleted(ids) => findings.deleted_topics.extend(ids),
+        Subject::Deleted(ids) => {
+            findings.deleted_topics.extend(ids);
+            let mut retired = cx.core.image.retired_of_deleted();
+            if order.executes && retired.any(|it| !it.is_due(cx.now.wall_ms)) {
+                let detail = "the purge has not reached all deleted topics";
+                let copy = FoundCopy::new(Place::Bucket, None, detail);
+                findings.copies.push(copy);
+            }
+        }
     }
 
     // The client asks for confirmation by the copies that were set aside, so those come first.

@@ -8,7 +8,7 @@ use super::{Controller, check_not_internal, known_topic, refuse};
 use crate::change::{ArchiveCommand, ChangeError, Changed, NewTopic};
 use crate::config::topic::RETENTION_FLOOR;
 use crate::image::archive::{ArchiveRecord, Attachment, Proposal};
-use crate::image::tiers::{CLEANUP_POLICY, ENABLE, Phase, TierRecord};
+use crate::image::tiers::{CLEANUP_POLICY, ENABLE, Phase, Retired, TierRecord};
 use crate::image::{Image, Topic};
 use crate::record::MetadataRecord;
 
@@ -19,6 +19,10 @@ const ATTACHED_SETTINGS: [(&str, &str); 4] = [
     ("retention.bytes", "-1"),
     ("retention.ms", "-1"),
 ];
+
+/// One purge ends the undo of so many topics that were deleted after their tiered storage was turned off.
+/// The nodes report the rest, so the command asks to be repeated.
+const UNTIERED_PURGED_MAX: usize = 1000;
 
 impl Controller {
     pub(super) fn archive(
@@ -75,10 +79,9 @@ impl Controller {
                     .as_ref()
                     .map(|name| unprotected_topic(name, image))
                     .transpose()?;
-                if image.tiers.writer().is_none() {
-                    let message =
-                        "this cluster does not write to a bucket; purge on the bucket's owner";
-                    return refuse(ErrorCode::PolicyViolation, message);
+                check_writer(image)?;
+                if topic.is_none() {
+                    records.extend(purge_untiered(image, at_ms));
                 }
                 ArchiveRecord::Purged {
                     topic_id: topic.map(|it| it.id.0),
@@ -130,6 +133,25 @@ impl Controller {
         );
         Ok(created)
     }
+}
+
+fn check_writer(image: &Image) -> Result<(), ChangeError> {
+    if image.tiers.writer().is_none() {
+        let message = "this cluster does not write to a bucket; purge on the bucket's owner";
+        return refuse(ErrorCode::PolicyViolation, message);
+    }
+    Ok(())
+}
+
+/// [`ArchiveRecord::Purged`] reaches only the numbers that a deletion has ended, and has to mean the same
+/// in every release. So each earlier number of a deleted topic gets a record of its own.
+fn purge_untiered(image: &Image, at_ms: i64) -> impl Iterator<Item = MetadataRecord> {
+    let retired = image.retired_of_deleted();
+    let missed = retired.filter(move |it| !it.is_deleted && !it.is_due(at_ms));
+    missed.take(UNTIERED_PURGED_MAX).map(move |retired| {
+        let due_ms = Some(at_ms);
+        TierRecord::Retired(Retired { due_ms, ..*retired }).into()
+    })
 }
 
 pub(super) fn check_unattached(topic: &Topic) -> Result<(), ChangeError> {

@@ -34,9 +34,18 @@ pub struct Retired {
     pub topic_id: [u8; 16],
     pub number: u32,
     pub partitions: u32,
+    /// A deletion has ended this number. [`Image::retired_of_deleted`] also finds those that ended earlier.
     pub is_deleted: bool,
     /// When they are deleted. The controller sets it.
     pub due_ms: Option<i64>,
+}
+
+impl Retired {
+    /// Whether the controller may delete the objects at this time.
+    #[must_use]
+    pub fn is_due(&self, now_ms: i64) -> bool {
+        self.due_ms.is_some_and(|ms| ms <= now_ms)
+    }
 }
 
 /// A topic that a restore has created.
@@ -291,6 +300,12 @@ impl Image {
                     .map(TierRecord::from),
             )
             .map(Into::into)
+    }
+
+    /// The objects of topics that no longer exist, whether or not they were tiered until their deletion.
+    pub fn retired_of_deleted(&self) -> impl Iterator<Item = &Retired> {
+        let retired = self.tiers.retired.values();
+        retired.filter(|it| self.topic(TopicId(it.topic_id)).is_none())
     }
 
     /// The number of a topic that is uploaded. Group offsets are, as soon as the cluster has a bucket.

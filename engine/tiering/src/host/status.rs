@@ -92,6 +92,8 @@ impl Tiering {
     pub fn status(&self, store: &Store, log: LogId) -> Option<Status> {
         let leader = self.work.logs.leader(log)?;
         let drops = leader.head.iter().flat_map(|head| head.body.drops());
+        // Another purge loses nothing that the current one erases anyway.
+        let drops = drops.filter(|_| !leader.is_purging_all());
         let dropped = drops.map(|it| it.span.end - it.span.start.max(it.former_start));
         let deleted = leader
             .span()

@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 use crate::erasure::{FoundCopy, Nodes, count_of, listing};
 use crate::output::{counted, line, listed};
+use crate::topic::tiers::amount;
 
 const BEYOND_THE_NODES: [&str; 3] = [
     "mirrors of the topic, other topics with its records, and what consumers have stored",
-    "deleted topics, also earlier ones of this name (`highwater tier purge --deleted`, `highwater log \
-     quarantine purge`)",
+    "deleted topics of other names (`highwater tier purge --deleted`, `highwater log quarantine purge`)",
     "backups and snapshots of the disks, removed nodes, and the blocks that filesystems have freed",
 ];
 const BEYOND_THE_BUCKET: [&str; 2] = [
@@ -26,10 +26,12 @@ pub(super) struct Report {
     pub values: u64,
     pub partitions: Vec<i32>,
     pub tombstones: usize,
+    /// The dropped records of any key that the bucket could restore before. `None` if that is unknown.
+    pub restorable: Option<u64>,
     pub is_executed: bool,
     /// Before the execution, those that it would remove.
     pub set_aside: Vec<FoundCopy>,
-    /// Copies and unchecked places. Before the execution, only the nodes that have not responded.
+    /// Copies and unchecked places. Before the execution, only silent nodes and earlier topics.
     pub left: Vec<FoundCopy>,
 }
 
@@ -52,11 +54,22 @@ impl Report {
         )
     }
 
+    /// A phrase for the records whose undo the erasure ends. `None` if there are none.
+    pub fn dropped(&self) -> Option<String> {
+        let records = amount(self.restorable);
+        (self.restorable != Some(0)).then(|| {
+            format!("{records} that the topic has dropped and the bucket keeps for an undo")
+        })
+    }
+
     /// A phrase for the question, and for the dry run.
     pub fn action(&self, nodes: &Nodes) -> String {
         let mut action = format!("erase {} for good", self.subject());
         if !self.set_aside.is_empty() {
             action += &format!(", remove {}", count_of(&self.set_aside));
+        }
+        if let Some(dropped) = self.dropped() {
+            action += &format!(", erase {dropped}");
         }
         if nodes.uses_bucket {
             action +=
@@ -98,6 +111,7 @@ impl Report {
             "values": self.values,
             "partitions": self.partitions,
             "tombstones": self.tombstones,
+            "restorable_records": self.restorable,
             "uses_bucket": nodes.uses_bucket,
             "checked_nodes": nodes.checked,
             "set_aside": documents(&self.set_aside),

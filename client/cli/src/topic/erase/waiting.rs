@@ -65,14 +65,22 @@ impl<'a> Erasure<'a> {
                 left.extend(in_bucket);
             }
 
+            // Waiting removes an earlier topic only if it is being purged.
+            let mut earlier = self.nodes.earlier.clone();
+            if left.is_empty() {
+                left = former_objects(self.client, self.nodes).await;
+                earlier.extend(left.extract_if(.., |copy| copy.place == Place::EarlierTopic));
+            }
+
             let now = self.client.now();
             let Some(first) = left.first() else {
-                return Ok(left);
+                return Ok(earlier);
             };
             let lacks_only_nodes = left.iter().all(|copy| copy.place == Place::Node);
             absence_ends_ns =
                 lacks_only_nodes.then(|| absence_ends_ns.unwrap_or(now.plus_ms(ABSENCE_MS_MAX)));
             if now.reached(deadline_ns) || absence_ends_ns.is_some_and(|ns| now.reached(ns)) {
+                left.extend(earlier);
                 return Ok(left);
             }
             waiting
@@ -192,6 +200,25 @@ impl<'a> Erasure<'a> {
             purge.unchecked = self.nodes.request.extents.keys().copied().collect();
         }
         Ok(check_bucket(self.client, self.topic, purge).await)
+    }
+}
+
+/// The objects of earlier topics of this name, and those from before tiered storage was turned off.
+pub(super) async fn former_objects(client: &Client, nodes: &Nodes) -> Vec<FoundCopy> {
+    // Another node may be down, or of a release that cannot erase.
+    let responsive = nodes.checked.first();
+    let target = responsive.map_or(Target::Any, |id| Target::Broker(*id));
+    let call = EraseCopies {
+        topic: nodes.request.topic.clone(),
+        checks_purge_ms: Some(0),
+        ..EraseCopies::default()
+    };
+    match client.call(target, &call).await {
+        Ok(report) => report.copies,
+        Err(error) => vec![FoundCopy {
+            may_be_last: nodes.uses_bucket,
+            ..FoundCopy::new(Place::Bucket, error.to_string())
+        }],
     }
 }
 

@@ -53,6 +53,10 @@ pub(super) fn search(
                     .map(|(partition, extent)| (*partition, Bounds::from(*extent))),
             );
             search.topic(&format!("{TOPICS}/{name}/{id}"), &bounds);
+            // A purge has no extents, and is not about earlier topics.
+            if !extents.is_empty() {
+                search.earlier_topics(name, *id);
+            }
         }
         Subject::Deleted(_) => search.deleted_topics(),
     }
@@ -130,6 +134,48 @@ impl Search<'_> {
         }
     }
 
+    /// Reports the files of other topics that had this name. A restore or a mirror may have copied their
+    /// records, but they may also have the last copy of others, so they stay.
+    fn earlier_topics(&mut self, name: &str, current: TopicId) {
+        let mut details = Vec::new();
+        let parent = format!("{TOPICS}/{name}");
+        for directory in self.list(&parent) {
+            let path = format!("{parent}/{}", directory.name);
+            let is_earlier = TopicId::parse(&directory.name).is_some_and(|id| id != current);
+            if is_earlier && !self.list(&path).is_empty() {
+                details.push(format!("is not removed from {path} yet"));
+            }
+        }
+
+        for directory in self.list(DIRECTORY) {
+            let Some(entry) = Entry::parse(&directory.name).filter(|it| it.topic_id != current)
+            else {
+                continue;
+            };
+            let children = self.list(&entry.path());
+            if !children.iter().any(|it| it.is_directory && it.name == name) {
+                continue;
+            }
+            details.push(
+                if entry.reason == Reason::Deleted && self.was_tiered(entry) {
+                    format!(
+                        "is in {}; run `highwater tier purge --deleted`",
+                        entry.path()
+                    )
+                } else {
+                    format!(
+                        "is in quarantine; run `highwater log quarantine purge DIR {entry}` there"
+                    )
+                },
+            );
+        }
+
+        self.findings.copies.extend(details.iter().map(|detail| {
+            let detail = format!("an earlier topic {name} {detail}");
+            FoundCopy::new(Place::EarlierTopic, None, detail)
+        }));
+    }
+
     fn quarantine(&mut self) {
         for directory in self.list(DIRECTORY) {
             let Some(entry) = Entry::parse(&directory.name) else {
@@ -166,11 +212,15 @@ impl Search<'_> {
     }
 
     /// The metadata forgets a deleted topic once the bucket is purged, but its note has its settings.
+    /// Tiered storage can be turned off only with `remote.log.delete.on.disable=true`.
     fn was_tiered(&self, entry: Entry) -> bool {
         let mut bytes = vec![0; NOTE_BYTES_MAX];
         let len = self.disk.read(&entry.note_path(), 0, &mut bytes);
         let note = len.ok().and_then(|len| Note::decode(&bytes[..len]));
-        note.is_some_and(|note| is_enabled(&note.config))
+        let is_turned_off = |(key, value): &(String, String)| {
+            key == "remote.log.delete.on.disable" && value == "true"
+        };
+        note.is_some_and(|note| is_enabled(&note.config) || note.config.iter().any(is_turned_off))
     }
 
     fn set_aside(

@@ -1,12 +1,14 @@
 //! EraseCopies (private): this node removes its copies of erased records and reports those that are left,
-//! or checks that the bucket has followed a purge.
+//! or checks that the bucket has followed a purge. A check without partitions looks for earlier topics.
 //!
 //! The request only hurries what would happen anyway to the logs, so wrong offsets delete no record.
+
+mod earlier;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_base::{ErrorCode, Offset, PartitionIndex, TopicId};
+use highwater_base::{ErrorCode, Offset, PartitionIndex, Timestamp, TopicId};
 use highwater_meta::Topic;
 use highwater_meta::config::topic::keys;
 use highwater_meta::controller::floor::violation;
@@ -114,13 +116,30 @@ fn subject_of(core: &Core, topic: &Topic, request: &EraseCopiesRequest<'_>) -> S
 
 /// The topics that this node knows as deleted from the bucket, and those that other nodes have reported.
 fn deleted_topics(core: &Core, request: &EraseCopiesRequest<'_>) -> BTreeSet<TopicId> {
-    let retired = core.image.tiers.retired.values().filter(|it| it.is_deleted);
-    retired
+    core.image
+        .retired_of_deleted()
         .map(|it| TopicId(it.topic_id))
-        // An operator may have put the topic back from quarantine.
-        .filter(|id| core.image.topic(*id).is_none())
         .chain(request.deleted_topics.iter().map(|row| row.topic_id))
         .collect()
+}
+
+/// What the metadata alone says that the bucket has left of a topic.
+fn obstacles(core: &Core, topic: &Topic, now_ms: Timestamp) -> Vec<FoundCopy> {
+    let mut copies = Vec::new();
+    if has_retired_objects(core, topic.id) {
+        let detail = "the objects from before tiered storage was turned off are not deleted yet";
+        let retired = &core.image.tiers.retired;
+        let mut own = retired.range((topic.id, 0)..=(topic.id, u32::MAX));
+        copies.push(FoundCopy {
+            may_be_last: own.any(|(_, it)| !it.is_due(now_ms)),
+            ..FoundCopy::new(Place::Bucket, None, detail)
+        });
+    }
+    if topic.config.is_tiered && topic.config.get(keys::REMOTE_LOG_COPY_DISABLE) {
+        let detail = "remote.log.copy.disable keeps the backup from being replaced";
+        copies.push(FoundCopy::new(Place::Bucket, None, detail));
+    }
+    copies
 }
 
 fn check_bucket(
@@ -137,16 +156,7 @@ fn check_bucket(
         return reject(cx, &arrived.request, ErrorCode::InvalidRequest, &message);
     }
 
-    let mut copies = Vec::new();
-    if has_retired_objects(cx.core, topic.id) {
-        let detail = "the objects from before tiered storage was turned off are not deleted yet";
-        copies.push(FoundCopy::new(Place::Bucket, None, detail));
-    }
-    if topic.config.is_tiered && topic.config.get(keys::REMOTE_LOG_COPY_DISABLE) {
-        let detail = "remote.log.copy.disable keeps the backup from being replaced";
-        copies.push(FoundCopy::new(Place::Bucket, None, detail));
-    }
-
+    let mut copies = obstacles(cx.core, topic, cx.now.wall_ms);
     let tiers = &cx.core.image.tiers;
     let order_ms = tiers
         .archive
@@ -162,9 +172,27 @@ fn check_bucket(
     });
     let prefixes: Vec<Prefix> = prefixes.collect();
 
+    let deleted = request
+        .partitions
+        .is_empty()
+        .then(|| earlier::Deleted::of(&cx.core.image, cx.now.wall_ms))
+        .flatten();
+
+    // A cluster without a bucket gets here too.
     let version = arrived.request.version;
+    if prefixes.is_empty() && deleted.is_none() {
+        cx.core.respond(&arrived.request, cx.out, |_, bytes| {
+            encode(EraseCopiesResponse::default(), &copies, version, bytes)
+        });
+        return;
+    }
+
+    let name = Arc::clone(&topic.name);
     let requests = &mut owners.bucket.requests;
     requests.start(cx, arrived.request, async move |bucket, bytes| {
+        if let Some(deleted) = deleted {
+            copies.extend(deleted.named(bucket, &name).await);
+        }
         for prefix in prefixes {
             let detail = match purge::check(bucket, prefix, order_ms).await {
                 Ok(None) => continue,

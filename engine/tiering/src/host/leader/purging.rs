@@ -60,6 +60,11 @@ impl Leader {
         self.settings.role == Role::Compacted && self.settings.copies && !mutant("K36")
     }
 
+    /// Whether a purge is under way that erases all drops, also the backup that it replaces.
+    pub(in crate::host) fn is_purging_all(&self) -> bool {
+        self.purges_backup() && self.has_purge_order()
+    }
+
     /// Whether a purge waits for the backup to begin anew.
     pub(super) fn has_backup_to_purge(&self) -> bool {
         self.purges_backup()
