@@ -129,7 +129,8 @@ def test_records_that_the_source_would_delete_by_size_or_by_key_are_a_loss(args)
         command(old, "topic", "create", "keyed", COMPACTED)
         mirror.create().run(*PROMOTE)
         for topic, count in (("sized", 100), ("roomy", 10), ("keyed", 20)):
-            command(new, "config", "set", topic, "retention.bytes=-1", "cleanup.policy=delete", "--yes")
+            keeping_all = ("retention.bytes=-1", "cleanup.policy=delete")
+            command(new, "config", "set", topic, *keeping_all, "--yes")
             write(new, topic, count)
 
         # Each value has 100 bytes, so at most 50 records fit.

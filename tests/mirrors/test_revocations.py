@@ -257,7 +257,8 @@ def test_a_group_loses_only_the_settings_that_it_has_from_the_mirror(args):
         assert f"{copied} 3" in settings() and "21111" in settings()
 
         mirror.run("pause")
-        command(east, "group", "config", "workers", *(f"--unset={it}" for it in (own, changed, copied)))
+        unset = [f"--unset={it}" for it in (own, changed, copied)]
+        command(east, "group", "config", "workers", *unset)
         command(west, "group", "config", "workers", f"{changed}=22222")
         mirror.run("resume")
         until(lambda: f"{copied} 3" not in settings(), "the copied setting is unset", 60, 0.2)

@@ -446,7 +446,8 @@ def test_what_the_document_does_not_have_is_found(args, scratch, stopped):
         kind, _ = document().kind(str(path.relative_to(data_dir)))
         chosen.setdefault(kind, []).append(path)
     # Two are empty, the others have no checksum.
-    for kind in ("lock", "journal owner", "reserve", "topic note", "quarantine"):
+    texts = ("topic note", "saved offsets", "protections")
+    for kind in ("lock", "journal owner", "reserve", "quarantine", *texts):
         del chosen[kind]
     flips = [rng.choice(paths) for paths in chosen.values() for _ in range(FLIPS_OF_A_KIND)]
     for path in flips:

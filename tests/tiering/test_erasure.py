@@ -176,7 +176,9 @@ def turn_tiering_off(server: Any) -> None:
 
 
 @pytest.mark.middle
-def test_a_purge_finds_a_topic_that_was_deleted_after_its_tiering(args: Namespace, path: Path) -> None:
+def test_a_purge_finds_a_topic_that_was_deleted_after_its_tiering(
+    args: Namespace, path: Path,
+) -> None:
     with running(args, path / "data", sets=with_bucket(path)) as broker:
         command(broker, "topic", "create", "people", "-p1", TIERED)
         fill(broker)
@@ -191,7 +193,9 @@ def test_a_purge_finds_a_topic_that_was_deleted_after_its_tiering(args: Namespac
 
 
 @pytest.mark.middle
-def test_an_erasure_fails_while_an_earlier_topic_of_its_name_exists(args: Namespace, path: Path) -> None:
+def test_an_erasure_fails_while_an_earlier_topic_of_its_name_exists(
+    args: Namespace, path: Path,
+) -> None:
     def remedies(report: Any) -> list[str]:
         assert {it["place"] for it in report["left"]} == {"earlier-topic"}, report
         return sorted(it["detail"].split("`")[1] for it in report["left"])
@@ -226,7 +230,9 @@ def test_an_erasure_fails_while_an_earlier_topic_of_its_name_exists(args: Namesp
 
 
 @pytest.mark.middle
-def test_an_erasure_ends_the_undo_of_other_records_only_with_consent(args: Namespace, path: Path) -> None:
+def test_an_erasure_ends_the_undo_of_other_records_only_with_consent(
+    args: Namespace, path: Path,
+) -> None:
     with running(args, path / "data", sets=with_bucket(path)) as broker:
         command(broker, "topic", "create", "people", "-p1", f"{COMPACTED},delete", TIERED)
         produce(broker, "bob:deleted-by-mistake", "cy:too")
