@@ -172,6 +172,7 @@ impl Shard {
         let since_ns = journal.unsettled_since_ns.unwrap_or(now.monotonic_ns);
         let space = self.core.node.volume.read();
         let repaired = self.core.replicator.as_ref().map(|it| it.repaired());
+        let balancing = self.owners.metadata.balancing();
         CoreFigures {
             core: self.core.id.0,
             stopping: self.core.stop != Stop::Serving,
@@ -229,11 +230,7 @@ impl Shard {
             transactions: self.coordinators.transactions.figures(),
             scrub: scrub_figures(&self.core, repaired.unwrap_or_default()),
             groups: self.coordinators.groups.coordinator_figures(),
-            cluster: cluster_figures(
-                &self.core,
-                &self.owners.member,
-                self.owners.metadata.balancing(),
-            ),
+            cluster: cluster_figures(&self.core, &self.owners.member, balancing),
         }
     }
 
