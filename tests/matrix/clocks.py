@@ -4,7 +4,8 @@ import dataclasses
 import platform
 from pathlib import Path
 
-LIBRARY = Path(f"/usr/lib/{platform.machine()}-linux-gnu/faketime/libfaketime.so.1")
+# The variant without MT gives the real time to a thread that asks while another reads the file.
+LIBRARY = Path(f"/usr/lib/{platform.machine()}-linux-gnu/faketime/libfaketimeMT.so.1")
 
 
 class Clocks:
@@ -32,4 +33,7 @@ class Clocks:
 
     def set(self, node, ahead_s):
         """How far it is ahead of this machine's."""
-        self.file(node).write_text(f"{ahead_s:+d}s\n", encoding="ascii")
+        # A node that read a half-written file would see the real time.
+        staged = self.file(node).with_suffix(".new")
+        staged.write_text(f"{ahead_s:+d}s\n", encoding="ascii")
+        staged.replace(self.file(node))
