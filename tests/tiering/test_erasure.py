@@ -143,6 +143,36 @@ def test_a_purge_replaces_the_backup_of_a_compacted_topic(args: Namespace, path:
         assert values(broker, "now-people") == sorted(OTHERS)
 
 
+def check_partial_purge(server: Any, path: Path, replicas: int) -> None:
+    command(server, "topic", "create", "people", "-p1", TIERED)
+    produce(server, f"ann:{SECRET}", "bob:stays", words=("--linger=1s",))
+    wait_for_upload(server)
+    command(server, "topic", "delete-records", "people", "--before=1", "--yes")
+
+    offsets = "has the deleted offsets 0 to 0, and live ones before offset 2"
+    assert f"a segment {offsets}" in command(server, "tier", "purge", "people", "--dry-run", code=1)
+    said = command(server, "tier", "purge", "people", "--yes", code=1)
+    assert said.count(f"a segment {offsets}") == replicas, said
+    assert said.count(f"an object in the bucket {offsets}") == 1, said
+    assert values(server) == ["stays"]
+
+    command(server, "topic", "delete-records", "people", "--before=2", "--yes")
+    command(server, "tier", "purge", "people", "--yes")
+    until(lambda: not holders(path), lambda: str(holders(path)))
+
+
+@pytest.mark.middle
+def test_a_purge_names_the_files_that_keep_deleted_records(args: Namespace, path: Path) -> None:
+    with running(args, path / "data", sets=with_bucket(path)) as broker:
+        check_partial_purge(broker, path, replicas=1)
+
+
+@pytest.mark.gate
+def test_a_purge_names_those_files_on_three_nodes(args: Namespace, path: Path) -> None:
+    with Cluster(args.binary, path, sets=with_bucket(path)) as cluster:
+        check_partial_purge(cluster, path, replicas=3)
+
+
 @pytest.mark.middle
 def test_a_purged_topic_is_in_no_file(args: Namespace, path: Path) -> None:
     with running(args, path / "data", sets=with_bucket(path)) as broker:

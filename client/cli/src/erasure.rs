@@ -41,6 +41,8 @@ pub(crate) struct Nodes {
     pub removed: Vec<FoundCopy>,
     /// The files of earlier topics of this name, as of the last round. No round removes them.
     pub earlier: Vec<FoundCopy>,
+    /// The files with both deleted and live records, as of the last round. No round removes them either.
+    pub shared: Vec<FoundCopy>,
     /// The nodes that have responded in the last round.
     pub checked: BTreeSet<i32>,
     pub uses_bucket: bool,
@@ -60,6 +62,7 @@ impl Nodes {
             journals: BTreeMap::new(),
             removed: Vec::new(),
             earlier: Vec::new(),
+            shared: Vec::new(),
             checked: BTreeSet::new(),
             uses_bucket: false,
             purged_ms: 0,
@@ -73,6 +76,7 @@ impl Nodes {
     pub async fn round(&mut self, client: &Client) -> Result<Vec<FoundCopy>, CommandError> {
         self.checked.clear();
         self.earlier.clear();
+        self.shared.clear();
         let brokers = match list_brokers(client).await {
             Ok(brokers) if !brokers.is_empty() => brokers,
             Ok(_) => return Ok(vec![unknown(None, "it lists no node")]),
@@ -135,9 +139,11 @@ impl Nodes {
             node: Some(node),
             ..copy
         });
-        let (earlier, own): (Vec<_>, Vec<_>) =
-            of_node.partition(|it| it.place == Place::EarlierTopic);
-        self.earlier.extend(earlier);
+        let mut own: Vec<_> = of_node.collect();
+        self.earlier
+            .extend(own.extract_if(.., |it| it.place == Place::EarlierTopic));
+        self.shared
+            .extend(own.extract_if(.., |it| it.place == Place::SharedFile));
 
         // A last copy may stay for good, and nothing of it returns to the journal.
         let is_file = |copy: &FoundCopy| copy.place != Place::Journal && !copy.may_be_last;

@@ -36,7 +36,7 @@ pub use self::cache::Miss;
 pub use self::jobs::{Config, Done, Job, Output, Requests, Runner, fail, job};
 pub use self::reads::Records;
 pub use self::settings::{Permission, Role, Settings};
-pub use self::status::{Status, Sums, Totals};
+pub use self::status::{Remainder, Status, Sums, Totals};
 
 /// The tickets of its reads of local logs: those that give way to producers, and those of a large backlog.
 pub const READ_TICKET: u64 = BACKGROUND_LOOKUP + 1;

@@ -51,6 +51,8 @@ pub(crate) enum Place {
     Bucket,
     /// A deleted topic that had the same name. Only its own purge removes it.
     EarlierTopic,
+    /// A segment or an object with both deleted and live records. Neither is ever rewritten.
+    SharedFile,
     /// A node that has not responded, so all its places are unknown.
     Node,
 }
@@ -64,6 +66,7 @@ impl Place {
             Place::Journal => "journal",
             Place::Bucket => "bucket",
             Place::EarlierTopic => "earlier-topic",
+            Place::SharedFile => "shared-file",
             Place::Node => "node",
         }
     }
@@ -75,6 +78,7 @@ impl Place {
             Place::Journal,
             Place::Bucket,
             Place::EarlierTopic,
+            Place::SharedFile,
         ];
         let found = known.into_iter().find(|place| place.name() == name);
         found.unwrap_or(Place::Replica)

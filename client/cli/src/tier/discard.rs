@@ -16,9 +16,10 @@ use crate::topic::tiers::{amount, count};
 
 pub const PURGE_HELP: &str = "\
 It also removes the copies on the nodes: in journals, in quarantine, and segments with only deleted records.
-The backup of a compacted topic is uploaded anew, without the values that compaction has removed. Records
-that a topic still serves are never purged, and an object or a segment stays while it has one of them. To
-erase single keys, use `highwater topic erase`.
+The backup of a compacted topic is uploaded anew, without the values that compaction has removed.
+
+Records that a topic still serves are never purged. If an object or a segment has both those and deleted
+ones, the command names it and exits with 1. To erase single keys, use `highwater topic erase`.
 
 Examples:
   highwater tier purge orders --dry-run
@@ -108,18 +109,37 @@ pub(super) async fn purge(arguments: &PurgeArguments) -> Result<(), CommandError
     if !copies.is_empty() {
         action += &format!(", and {} in the nodes' quarantine", count_of(&copies));
     }
+    if !nodes.shared.is_empty() {
+        action += ", except for those that share a file with live records";
+    }
 
     let is_done = arguments.confirmation.allows(&action)?;
-    if !is_done {
-        return report(&arguments.common, is_done, records, &action);
+    if is_done {
+        change(&client, &call(false)).await?;
     }
-    change(&client, &call(false)).await?;
     report(&arguments.common, is_done, records, &action)?;
-    purge_nodes(&client, nodes).await
+    if is_done {
+        purge_nodes(&client, &mut nodes).await?;
+    }
+    check_shared_files(&nodes.shared)
+}
+
+/// Fails if deleted records stay in files that the topic still needs.
+fn check_shared_files(files: &[FoundCopy]) -> Result<(), CommandError> {
+    if files.is_empty() {
+        return Ok(());
+    }
+
+    let names: Vec<String> = files.iter().map(FoundCopy::text).collect();
+    Err(CommandError::Failed(format!(
+        "a purge ends the undo of deleted records, but cannot erase those that share a file with live ones \
+         ({}). Repeat it when retention or `highwater topic delete-records` has passed those files",
+        some_of(&names)
+    )))
 }
 
 /// Waits until the nodes have removed their copies.
-async fn purge_nodes(client: &Client, mut nodes: Nodes) -> Result<(), CommandError> {
+async fn purge_nodes(client: &Client, nodes: &mut Nodes) -> Result<(), CommandError> {
     nodes.request.validate_only = false;
     let deadline_ns = client.now().plus_ms(WAIT_MS);
     loop {

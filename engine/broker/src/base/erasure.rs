@@ -74,6 +74,8 @@ pub enum Place {
     Bucket,
     /// Files or objects of a deleted topic that had the same name. Only its own purge removes them.
     EarlierTopic,
+    /// A segment or an object with both deleted and live records. Neither is ever rewritten.
+    SharedFile,
 }
 
 impl Place {
@@ -85,6 +87,7 @@ impl Place {
             Place::Journal => "journal",
             Place::Bucket => "bucket",
             Place::EarlierTopic => "earlier-topic",
+            Place::SharedFile => "shared-file",
         }
     }
 }

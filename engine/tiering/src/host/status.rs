@@ -1,9 +1,11 @@
 //! The figures of tiered storage.
 
+use std::ops::Range;
+
 use highwater_store::{LogId, Store};
 
 use crate::format::batch_bytes;
-use crate::host::Tiering;
+use crate::host::{Role, Tiering};
 
 /// Up to so many led partitions are added up on request.
 const SUMMED_AT_ONCE_MAX: usize = 512;
@@ -32,6 +34,16 @@ impl Status {
     pub fn is_blocked(&self) -> bool {
         self.is_held && self.problem.is_some()
     }
+}
+
+/// The deleted records that a partition's live objects still have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Remainder {
+    None,
+    /// The leader has not read the head, or has not applied the last deletion to it.
+    Unknown,
+    /// The first object has these offsets, of which only some are deleted.
+    InObject(Range<i64>),
 }
 
 /// The counters and the memory of one core.
@@ -86,6 +98,26 @@ impl Tiering {
             cache_bytes: self.cache.bytes,
             ..self.work.totals
         }
+    }
+
+    /// What a purge cannot erase of a log that is led here. A purge replaces a backup as a whole, so only a
+    /// history has a remainder.
+    pub fn remainder(&self, log: LogId) -> Remainder {
+        let leader = self.work.logs.leader(log);
+        let Some(leader) = leader.filter(|it| matches!(it.settings.role, Role::History { .. }))
+        else {
+            return Remainder::None;
+        };
+
+        let first_kept = leader.settings.first_kept;
+        let Some(span) = leader
+            .span()
+            .filter(|it| it.start >= first_kept.min(it.end))
+        else {
+            return Remainder::Unknown;
+        };
+        let first = span.extents.first().filter(|it| it.from < first_kept);
+        first.map_or(Remainder::None, |it| Remainder::InObject(it.from..it.to))
     }
 
     /// `None` unless the log is tiered and led here.

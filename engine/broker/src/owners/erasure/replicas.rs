@@ -1,13 +1,18 @@
 //! One core's part of an erasure: its logs and its journal.
 
+use std::ops::Range;
+
 use highwater_base::mutants::mutant;
+use highwater_base::{Offset, PartitionIndex, TopicId};
 use highwater_store::{LogId, Store};
+use highwater_tiering::host::Remainder;
 
 use crate::base::erasure::{
     Bounds, COPIES_MAX, Extent, Findings, FoundCopy, Order, Place, Subject,
 };
 use crate::base::log_facts::Leadership;
 use crate::base::shutdown::Stop;
+use crate::core::Core;
 use crate::parts::context::Context;
 
 /// Reports what this core has left, and takes the next step towards its removal.
@@ -53,22 +58,75 @@ pub(super) fn inspect(cx: &mut Context<'_>, order: &Order) -> Findings {
             format!("it is offline: {reason}"),
         )
     });
-    let online = topic.local_logs().filter_map(|(partition, log)| {
+    findings.copies.extend(offline);
+
+    for (partition, log) in topic.local_logs() {
         if order.executes {
             cx.core.store.remove_leftovers(log);
         }
-        let extent = extents.get(&partition).copied().unwrap_or_else(|| {
+        let extent = extents.get(&partition).copied();
+        if extent.is_none() {
             findings
                 .in_use
                 .insert(partition, in_use(&cx.core.store, log));
-            Extent::default()
-        });
-        inspect_log(cx, (partition, log), extent, order.executes)
-    });
+            findings
+                .copies
+                .extend(shared_files(cx.core, *id, (partition, log)));
+        }
+        let extent = extent.unwrap_or_default();
+        findings
+            .copies
+            .extend(inspect_log(cx, (partition, log), extent, order.executes));
+    }
+
+    // The client waits for the other copies, so the limit must not hide them.
     findings
         .copies
-        .extend(offline.chain(online).take(COPIES_MAX));
+        .sort_by_key(|copy| copy.place == Place::SharedFile);
+    findings.copies.truncate(COPIES_MAX);
     findings
+}
+
+/// The first segment and the first object of a partition, if a deletion has ended inside them.
+fn shared_files(
+    core: &Core,
+    topic: TopicId,
+    (partition, log): (u32, LogId),
+) -> impl Iterator<Item = FoundCopy> + use<> {
+    let first_kept = core
+        .image
+        .first_kept((topic, PartitionIndex(partition as i32)));
+    let shared = |kind: &str, offsets: Range<i64>| {
+        let detail = format!(
+            "{kind} has the deleted offsets {} to {}, and live ones before offset {}",
+            offsets.start,
+            first_kept.0 - 1,
+            offsets.end
+        );
+        FoundCopy::new(Place::SharedFile, Some(partition), detail)
+    };
+
+    let is_divided =
+        |offsets: &Range<Offset>| offsets.start < first_kept && first_kept < offsets.end;
+    let segments = core
+        .store
+        .segments(log)
+        .map(|it| it.base_offset..it.next_offset);
+    let segment = segments
+        .take_while(|offsets| offsets.start < first_kept)
+        .find(is_divided)
+        .map(|offsets| shared("a segment", offsets.start.0..offsets.end.0));
+
+    let object = match core.tiers.remainder(log) {
+        Remainder::None => None,
+        Remainder::Unknown => Some(FoundCopy::new(
+            Place::Bucket,
+            Some(partition),
+            "the leader has not dropped the deleted records yet",
+        )),
+        Remainder::InObject(offsets) => Some(shared("an object in the bucket", offsets)),
+    };
+    segment.into_iter().chain(object).filter(|_| !mutant("K40"))
 }
 
 fn in_use(store: &Store, log: LogId) -> Bounds {
