@@ -13,6 +13,7 @@ import pytest
 from kit import commands
 from kit.checks import running
 from kit.cluster import Cluster
+from kit.messages import call
 from kit.procedures import command, wait_until_whole
 from kit.records import now_ms
 from kit.waiting import until
@@ -22,6 +23,7 @@ from tiering.tiered_history import EVENTS, RECORDS, History
 from tiering.tiered_topics import tier, wait_for
 
 HOUR_MS = 3_600_000
+POLICY_VIOLATION = 44
 FLOOR, NO_FLOOR = "retention.floor.ms=30m", "retention.floor.ms=0"
 
 
@@ -122,6 +124,29 @@ def test_the_floor_of_the_owner_binds_a_claim(args: Namespace, path: Path) -> No
 
         put(production, "kept", "next")
         assert read(production, "kept") == ["old", "young", "younger", "next"]
+
+
+@pytest.mark.middle
+def test_a_claim_keeps_the_undo_of_the_owner(args: Namespace, path: Path) -> None:
+    history = History(path / "bucket")
+    with node_on(args, path / "data", history) as production:
+        create(production, "kept")
+        put(production, "kept", "a")
+
+        with drill_of(args, path, production, history) as drill:
+            drill.stop()
+            drill.sets = [*drill.sets, "delete_retention_hours=0"]
+            drill.start_again()
+            _, said = claim(drill, "--yes", code=1)
+            assert "restart it with delete_retention_hours=24" in said
+            claim(drill, "--dry-run", "--accept-loss", code=0)
+
+
+@pytest.mark.middle
+def test_a_node_rejects_a_claim_that_counts_nothing(args: Namespace, path: Path) -> None:
+    with node_on(args, path / "data", History(path / "bucket")) as node, node.connect() as link:
+        response = call(link, "ClaimBucket", 0, validate_only=True)
+    assert response["error_code"] == POLICY_VIOLATION and "count" in response["error_message"]
 
 
 @pytest.mark.gate

@@ -1,5 +1,6 @@
 //! The part of the metadata that the controller keeps in the bucket. Its encoding is a stored format.
 
+use highwater_base::BatchHeader;
 use highwater_base::limits::PARTITIONS_PER_TOPIC_MAX;
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,7 @@ use crate::image::Image;
 use crate::image::archive::ArchiveRecord;
 use crate::image::nodes::REMOVED_DISKS;
 use crate::image::tiers::TierRecord;
-use crate::record::{MetadataRecord, encode_batch};
+use crate::record::{MetadataRecord, decode_batch, encode_batch};
 
 /// A restored cluster skips at least this many producer ids, which the lost one may have issued.
 pub const PRODUCER_ID_JUMP: i64 = 1 << 32;
@@ -174,6 +175,23 @@ impl Catalog {
         self.topics.iter().all(fits)
     }
 
+    /// The `delete_retention_hours` of the cluster that has written it.
+    #[must_use]
+    pub fn undo_hours(&self) -> u64 {
+        let last_record = self.batches.last().and_then(|batch| {
+            let header = BatchHeader::parse(batch).ok()?;
+            decode_batch(&header, batch).ok()?.pop()
+        });
+        let settings = match last_record {
+            Some(MetadataRecord::BrokerConfig {
+                node_id: None,
+                config,
+            }) => config.into(),
+            _ => FormerSettings::default(),
+        };
+        settings.undo_hours()
+    }
+
     /// Copies what it needs of the image. The result does the costly rest, on any thread.
     pub fn of(image: &Image) -> impl FnOnce() -> Catalog + Send + use<> {
         let topics = PackedTopics::of(image);
@@ -201,16 +219,15 @@ impl Catalog {
 
         // The settings of all brokers have their own field, so this record is free for another use. No
         // controller applies it, and so the restore of an earlier release ignores it.
-        records.extend(FormerSettings::pairs_of(image).map(|config| {
-            MetadataRecord::BrokerConfig {
-                node_id: None,
-                config,
-            }
-        }));
+        let settings = FormerSettings::pairs_of(image).map(|config| MetadataRecord::BrokerConfig {
+            node_id: None,
+            config,
+        });
 
         let security = image.security.clone();
         move || {
-            records.extend(security.records());
+            // The settings come last, so that `undo_hours` decodes only one batch.
+            records.extend(security.records().chain(settings));
             Catalog {
                 topics: topics.unpack(),
                 batches: batches_of(&records),

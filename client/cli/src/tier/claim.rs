@@ -13,7 +13,7 @@ use self::losses::Losses;
 use super::{POLL, WAIT_MS, agreed, ask_nodes, change};
 use crate::CommandError;
 use crate::arguments::Common;
-use crate::confirmation::Confirmation;
+use crate::confirmation::{Confirmation, LossConsent};
 use crate::output::{age, line, print_either, time_of_day, warn};
 
 pub const HELP: &str = "\
@@ -34,9 +34,8 @@ pub struct Arguments {
     /// Begin with an unused bucket. Records that only the former bucket has are no longer served.
     #[arg(long)]
     new: bool,
-    /// Go on although the bucket loses records or topics. --dry-run counts them.
-    #[arg(long)]
-    accept_loss: bool,
+    #[command(flatten)]
+    consent: LossConsent,
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
@@ -61,10 +60,10 @@ pub(super) async fn run(arguments: &Arguments) -> Result<(), CommandError> {
     let losses = if arguments.new {
         Losses::of_new_bucket(&client).await?
     } else {
-        Losses::count(&client, &catalog.topics).await?
+        Losses::count(&client, &catalog).await?
     };
     losses.announce();
-    if let Err(error) = losses.check(arguments.accept_loss) {
+    if let Err(error) = losses.check(arguments.consent) {
         print_either(
             arguments.common.json,
             &document(&bucket, &losses, false),

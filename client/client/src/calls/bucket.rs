@@ -99,6 +99,8 @@ pub struct ArchivedTopics {
     /// The counters of the bucket's owner, for [`ClaimBucket`].
     pub last_number: i32,
     pub next_producer_id: i64,
+    /// The owner's `delete_retention_hours`, if the node's cluster has fewer.
+    pub longer_undo_hours: Option<u64>,
 }
 
 impl Call for ListArchivedTopics {
@@ -132,11 +134,15 @@ impl Call for ListArchivedTopics {
             topics: topics.collect(),
             last_number: response.last_number,
             next_producer_id: response.next_producer_id,
+            longer_undo_hours: response.longer_undo_hours.try_into().ok(),
         })
     }
 }
 
 /// Makes the cluster the owner of its bucket. The controller writes that after the response.
+///
+/// The bucket then follows this cluster's deletions. The caller has to count those first, as
+/// `highwater tier claim` does.
 #[derive(Clone, Copy, Debug)]
 pub struct ClaimBucket {
     /// The present owner, or `None` for an unused bucket. The claim fails if the bucket has another one.
@@ -157,6 +163,7 @@ impl Call for ClaimBucket {
             last_number: self.last_number,
             next_producer_id: self.next_producer_id,
             validate_only: self.validate_only,
+            counts_losses: true,
         };
         request.encode(version, out)
     }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use highwater_base::mutants::mutant;
 use highwater_client::ClientError;
 use highwater_client::calls::{
-    AnswerError, ArchivedTopic, Call, DescribeReplicaLogs, ReplicaLog, Target,
+    AnswerError, ArchivedTopic, ArchivedTopics, Call, DescribeReplicaLogs, ReplicaLog, Target,
 };
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
@@ -21,7 +21,7 @@ use highwater_wire::{ApiKey, Array, EncodeError};
 use serde_json::{Value, json};
 
 use crate::CommandError;
-use crate::confirmation::some_of;
+use crate::confirmation::{LossConsent, some_of};
 use crate::output::{counted, warn};
 use crate::tier::{POLL, WAIT_MS, explain};
 
@@ -179,6 +179,8 @@ pub(super) struct Losses {
     uncounted_floors: BTreeSet<String>,
     /// By topic, the `KEY=VALUE` words by which the owner keeps more.
     stricter_settings: BTreeMap<String, String>,
+    /// The owner's `delete_retention_hours`, if this cluster has fewer.
+    longer_undo_hours: Option<u64>,
     /// The topics of the catalog that this cluster does not upload in full.
     pub missing_topics: Vec<String>,
     pub conflicting_partitions: Vec<String>,
@@ -186,11 +188,14 @@ pub(super) struct Losses {
 
 impl Losses {
     /// Compares this cluster with the topics of the bucket's catalog.
-    pub async fn count(client: &Client, listed: &[ArchivedTopic]) -> Result<Losses, CommandError> {
-        let logs = await_logs(client, listed).await?;
-        let mut losses = Losses::default();
+    pub async fn count(client: &Client, catalog: &ArchivedTopics) -> Result<Losses, CommandError> {
+        let logs = await_logs(client, &catalog.topics).await?;
+        let mut losses = Losses {
+            longer_undo_hours: catalog.longer_undo_hours,
+            ..Losses::default()
+        };
         let mut partitions = Vec::new();
-        for topic in listed {
+        for topic in &catalog.topics {
             if !topic.is_continued {
                 losses.missing_topics.push(topic.name.clone());
             }
@@ -312,6 +317,12 @@ impl Losses {
             ));
         }
 
+        if let Some(hours) = self.longer_undo_hours {
+            warn(&format!(
+                "this cluster ends the undo of deletions sooner than the bucket's owner until you restart \
+                 it with delete_retention_hours={hours}"
+            ));
+        }
         for (names, text) in [
             (&self.uncounted, "these losses cannot be counted"),
             (
@@ -335,16 +346,18 @@ impl Losses {
     }
 
     /// Applies the table at the top of this file.
-    pub fn check(&self, accepts_loss: bool) -> Result<(), CommandError> {
+    pub fn check(&self, consent: LossConsent) -> Result<(), CommandError> {
         self.check_floors()?;
 
-        let has_differences = !self.missing_topics.is_empty() || !self.stricter_settings.is_empty();
+        let has_differences = !self.missing_topics.is_empty()
+            || !self.stricter_settings.is_empty()
+            || self.longer_undo_hours.is_some();
         let loss = match self.amount() {
             Some(amount) => amount,
             None if has_differences => "topics or settings of the bucket's owner".to_owned(),
             None => return Ok(()),
         };
-        if accepts_loss || mutant("O78") {
+        if consent.is_given() || mutant("O78") {
             return Ok(());
         }
         Err(CommandError::Failed(format!(

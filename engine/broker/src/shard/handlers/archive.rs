@@ -1,6 +1,7 @@
 //! The private APIs by which `highwater tier` changes the metadata.
 
 use highwater_base::ErrorCode;
+use highwater_base::mutants::mutant;
 use highwater_meta::change::{ArchiveCommand, Change, ChangeOutcome};
 use highwater_meta::image::archive::Attachment;
 use highwater_tiering::bucket::BucketId;
@@ -35,6 +36,20 @@ pub(super) fn claim_bucket(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let request = arrived.decode(ClaimBucketRequest::parse)?;
+    if !request.counts_losses && !mutant("O84") {
+        let response = ClaimBucketResponse {
+            error_code: ErrorCode::PolicyViolation.code(),
+            error_message: Some(
+                "this command does not count what the claim loses; use that of the nodes' release",
+            ),
+            ..Default::default()
+        };
+        cx.core.respond(&arrived.request, cx.out, |_, bytes| {
+            response.encode(arrived.request.version, bytes)
+        });
+        return Ok(());
+    }
+
     let command = ArchiveCommand::Claim {
         replaces: (!request.replaces.is_zero()).then_some(request.replaces.0),
         last_number: request.last_number as u32,

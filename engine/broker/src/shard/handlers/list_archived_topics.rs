@@ -5,6 +5,7 @@ mod claim;
 
 use std::collections::BTreeMap;
 
+use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Timestamp, TopicId};
 use highwater_meta::catalog::{Catalog, CatalogTopic};
 use highwater_meta::config::TopicConfig;
@@ -81,11 +82,18 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         let key = (topic.id.0, number?);
         Some((key, (topic.partitions, Limits::of(&topic.config))))
     }));
+    let undo_hours = image.shared().bucket_undo_hours();
 
     let respond = async move |bucket: &dyn Bucket, bytes: &mut Vec<u8>| {
         let code = ErrorCode::KafkaStorageError;
         match read(bucket, id, &names, until_ms).await {
-            Ok((catalog, _)) => encode(&catalog, &OwnTopics::from_iter(own), version, bytes),
+            Ok((catalog, _)) => encode(
+                &catalog,
+                &OwnTopics::from_iter(own),
+                undo_hours,
+                version,
+                bytes,
+            ),
             Err(error) => encode_error(code, &error.to_string(), version, bytes),
         }
     };
@@ -155,7 +163,14 @@ fn stricter_settings(catalog: &Catalog, topic: &CatalogTopic, own: Limits) -> St
     Vec::from_iter(stricter.map(|(key, value, _)| format!("{key}={value}"))).join(" ")
 }
 
-fn encode(catalog: &Catalog, own: &OwnTopics, version: i16, bytes: &mut Vec<u8>) -> Encoded {
+/// `own` and `undo_hours` describe this cluster.
+fn encode(
+    catalog: &Catalog,
+    own: &OwnTopics,
+    undo_hours: u64,
+    version: i16,
+    bytes: &mut Vec<u8>,
+) -> Encoded {
     let arena = bumpalo::Bump::new();
     let of_clients = catalog
         .topics
@@ -173,7 +188,10 @@ fn encode(catalog: &Catalog, own: &OwnTopics, version: i16, bytes: &mut Vec<u8>)
             stricter_settings: arena.alloc_str(&stricter.unwrap_or_default()),
         })
     }));
+    let longer_undo =
+        Some(catalog.undo_hours()).filter(|hours| *hours > undo_hours && !mutant("O85"));
     let response = ListArchivedTopicsResponse {
+        longer_undo_hours: longer_undo.map_or(-1, |hours| hours as i64),
         last_number: catalog.last_number as i32,
         next_producer_id: catalog.next_producer_id,
         topics: Array::from(&topics),

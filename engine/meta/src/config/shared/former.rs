@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use highwater_base::NodeId;
 use highwater_security::authorizer::{MODE_KEY, Mode};
 
-use super::super::broker::{Layer, Pairs};
+use super::super::broker::{BUILT_IN, Layer, Pairs, UNDO_HOURS};
 use super::super::protections::{LOGINS, NO_LISTENER, PROTECTED_KEYS};
 use super::super::{NodeConfig, kafka_names};
 use super::keys::KEYS;
-use super::{fingerprint, published, values_at_start};
+use super::{fingerprint, published, undo_hours, values_at_start};
 use crate::image::Image;
 
 /// What the files of a former cluster's nodes closed and kept. Its pairs are part of a stored format.
@@ -71,6 +71,12 @@ impl FormerSettings {
         let pairs = [(LOGINS, "true"), (MODE_KEY, Mode::Enforce.name())];
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
         pairs.to_vec().into()
+    }
+
+    /// The former `delete_retention_hours`, or the default if it is not recorded.
+    pub(crate) fn undo_hours(&self) -> u64 {
+        let recorded = self.values.get(UNDO_HOURS);
+        recorded.map_or(BUILT_IN.delete_retention_hours, |value| undo_hours(value))
     }
 
     /// The settings that a node with these [`omitted_settings`] lacks, in the words of its configuration.
