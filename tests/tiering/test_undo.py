@@ -173,3 +173,26 @@ def test_a_topic_comes_back_from_quarantine_with_its_offsets(args: Namespace, pa
         assert offsets(node, "settle") == {"trades": 7, "rates": 2}
         assert [offsets(node, group)["trades"] for group in ("audit", "report")] == [4, 5]
         assert "billing" not in command(node, "group", "list")
+
+
+@pytest.mark.middle
+def test_saved_offsets_outlast_a_crash_of_the_first_start(args: Namespace, path: Path) -> None:
+    with running(args, path / "data", sets=["group_initial_rebalance_delay_ms=0"]) as node:
+        command(node, "topic", "create", "trades")
+        fill(node, "trades")
+        consume(node, "settle", "trades", 7)
+        command(node, "topic", "delete", "trades", "--yes")
+        node.stop()
+        (entry,) = path.glob("data/quarantine/*-deleted-*")
+        command(node, "log", "quarantine", "restore", path / "data", entry.name)
+
+        # As after a crash, the metadata log has the topic, and only the file has the offsets.
+        (saved,) = path.glob("data/restored/*/offsets-*.json")
+        hidden = saved.rename(path / "hidden")
+        node.start_again()
+        node.stop()
+        hidden.rename(saved)
+
+        node.start_again()
+        assert offsets(node, "settle") == {"trades": 7}
+        until(lambda: not saved.exists(), "the file is removed")

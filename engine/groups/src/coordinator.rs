@@ -24,7 +24,7 @@ use crate::group::Group;
 use crate::memory::{GroupMemory, Requester};
 use crate::offsets_partition;
 use crate::partition::{Partition, PendingWrite, Records};
-use crate::port::{GroupConfig, Outbox, Output, Ticket, WriteId};
+use crate::port::{GroupConfig, Order, Outbox, Output, Ticket, WriteId};
 use crate::request::GroupRequest;
 use crate::timers::Timers;
 use crate::turn::{Action, Gate, GroupCounters, Turn};
@@ -49,7 +49,7 @@ pub struct Coordinator {
     /// While a request is handled that may add to its group.
     pub(crate) requester: Option<Requester>,
     /// Offsets of restored topics that wait until their groups' partitions are loaded.
-    pub(crate) revived: Vec<crate::revival::SavedOffset>,
+    pub(crate) revivals: Vec<crate::Revival>,
 }
 
 impl Coordinator {
@@ -67,7 +67,7 @@ impl Coordinator {
             open: BTreeSet::new(),
             sweep: Sweep::default(),
             requester: None,
-            revived: Vec::new(),
+            revivals: Vec::new(),
         }
     }
 
@@ -111,7 +111,11 @@ impl Coordinator {
                 }
                 Gate::Joins(answers) => self.fail_joins(answers, error, out),
                 // Members that wait were answered with their groups.
-                Gate::Assignment { .. } | Gate::Replaced { .. } | Gate::Snapshot | Gate::None => {}
+                Gate::Assignment { .. }
+                | Gate::Replaced { .. }
+                | Gate::Snapshot
+                | Gate::Revived(_)
+                | Gate::None => {}
             }
         }
     }
@@ -330,6 +334,7 @@ impl Coordinator {
     ) {
         match settled.gate {
             Gate::None => {}
+            Gate::Revived(topic_id) => out.push(Output::Order(Order::Revived { topic_id, index })),
             Gate::Answer(ticket, answer) => {
                 if let GroupAnswer::Commit(results) = &answer {
                     let partitions = results.iter().flat_map(|topic| &topic.partitions);
@@ -396,7 +401,8 @@ impl Coordinator {
         for given_up in all {
             self.counters.writes_failed += 1;
             match given_up.gate {
-                Gate::None => {}
+                // The host keeps the offsets of a revival, and its next startup tries again.
+                Gate::None | Gate::Revived(_) => {}
                 Gate::Answer(ticket, mut answer) => {
                     answer.fail(crate::turn::write_error(error));
                     self.answer(ticket, answer, out);
@@ -489,7 +495,7 @@ impl Coordinator {
         for action in turn.actions {
             match action {
                 Action::Write(records) => drop(here.append(records, Gate::None, out)),
-                Action::Remind(reminder) => out.push(Output::Order(reminder)),
+                Action::Remind(reminder) => out.push(Output::Order(Order::Remind(reminder))),
                 Action::AnswerCommitted(ticket, answer)
                     if here.pending_writes() > 0 && !mutant("T24") =>
                 {

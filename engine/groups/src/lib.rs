@@ -68,12 +68,12 @@ pub use log_records::{
     Key as LogKey, StoredGroup, StoredMember, StoredOffset, decode_key as decode_log_key,
 };
 pub use memory::{GroupLimits, GroupMemory, has_group_bytes};
-pub use port::{GroupConfig, Outbox, Output, Ticket, WriteId};
+pub use port::{GroupConfig, Order, Outbox, Output, Ticket, WriteId};
 pub use request::{
     CommitRequest, CommittedOffset, GroupRequest, JoinRequest, LeavingMember, MemberIdentity,
     Origin, Protocol, SyncRequest,
 };
-pub use revival::SavedOffset;
+pub use revival::{Revival, SavedOffset};
 pub use share::call::{PermitRequest, QueueCall};
 pub use share::keeping::{ShareCommand, ShareStates, partition_of as delivery_partition};
 pub use share::redelivery::{Backoff, Company, Halt};

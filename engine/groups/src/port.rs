@@ -1,6 +1,7 @@
 //! What the coordinator and its host exchange: names for requests and writes, bounds, and what the host has
 //! to do.
 
+use highwater_base::TopicId;
 pub use highwater_base::coordinator::{Ticket, WriteId};
 
 use crate::answer::GroupAnswer;
@@ -28,8 +29,19 @@ pub struct GroupConfig {
     pub may_downgrade: bool,
 }
 
+/// An action that only the group coordinator asks of its host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Order {
+    Remind(crate::Reminder),
+    /// The offsets of a [`crate::Revival`] are durable, so the host can drop its copy.
+    Revived {
+        topic_id: TopicId,
+        index: u32,
+    },
+}
+
 /// An action for the host.
-pub type Output = highwater_base::coordinator::Output<GroupAnswer, crate::Reminder>;
+pub type Output = highwater_base::coordinator::Output<GroupAnswer, Order>;
 
 /// Collects what the host has to do.
 pub type Outbox = Vec<Output>;

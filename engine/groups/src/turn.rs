@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use highwater_base::prng::Prng;
-use highwater_base::{ErrorCode, Now};
+use highwater_base::{ErrorCode, Now, TopicId};
 
 use crate::answer::{GroupAnswer, JoinAnswer, SyncAnswer};
 use crate::classic::Replaced;
@@ -36,6 +36,8 @@ pub(crate) enum Gate {
     },
     /// A part of a snapshot.
     Snapshot,
+    /// The last of the offsets that return with a topic.
+    Revived(TopicId),
 }
 
 /// What is left to do after a step.

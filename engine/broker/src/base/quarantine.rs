@@ -9,7 +9,7 @@
 //! the stores write and remove those.
 //!
 //! This file has the names, the note that is kept with an entry, and core 0's list of what is to be
-//! removed when. It does no I/O; a start moves what it finds (`boot::set_aside`), the deletion of a
+//! removed when. A start moves what it finds (`boot::set_aside`), the deletion of a
 //! topic moves its partitions, each on its own core. `moved` deletes copies early when space is short.
 
 mod moved;
@@ -17,6 +17,7 @@ mod moved;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use highwater_base::disk::BootDisk;
 use highwater_base::{Now, TopicId};
 use highwater_meta::{Image, MetadataRecord, Topic};
 use highwater_store::store::TruncatedBytes;
@@ -24,8 +25,12 @@ use serde::{Deserialize, Serialize};
 
 /// Below the data directory.
 pub const DIRECTORY: &str = "quarantine";
+/// Has a directory for each restored topic, by its id, with what outlasts the entry `restoring`.
+pub(crate) const RESTORED_DIRECTORY: &str = "restored";
 /// The note in an entry.
 const NOTE: &str = "topic.json";
+/// Longest note that is read.
+const NOTE_BYTES_MAX: usize = 1 << 20;
 /// Removals that are remembered; what is deleted beyond that is removed after the next start.
 const REMOVALS_MAX: usize = 100_000;
 /// The wall clock may be set: it is looked at again at least so often.
@@ -156,6 +161,19 @@ pub struct Note {
 }
 
 impl Note {
+    /// The note in an entry.
+    ///
+    /// # Errors
+    /// A message that names the path.
+    pub fn read(disk: &dyn BootDisk, entry: Entry) -> Result<Note, String> {
+        let path = entry.note_path();
+        let mut bytes = vec![0; NOTE_BYTES_MAX];
+        let length = disk
+            .read(&path, 0, &mut bytes)
+            .map_err(|error| format!("{path}: {error}"))?;
+        Note::decode(&bytes[..length]).ok_or_else(|| format!("{path} is corrupt"))
+    }
+
     #[must_use]
     pub fn of(topic: &Topic) -> Note {
         Note {

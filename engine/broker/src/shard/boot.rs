@@ -330,7 +330,7 @@ impl BootFacts<'_> {
         crate::owners::tiering::defer_writes(&mut shard.core, self.now, self.ledgers);
         crate::owners::erasure::resume_wipe(&mut shard.core, boot);
         restored_ends::recover(&shard.core, &mut shard.policies.guards, boot, restored)?;
-        saved_offsets::revive(&shard.core, &mut shard.coordinators.groups, boot, restored)?;
+        saved_offsets::revive(&shard.core, &mut shard.coordinators.groups, boot)?;
         Ok(shard)
     }
 

@@ -13,8 +13,8 @@ use highwater_base::record_batch::patch_offset_and_epoch;
 use highwater_base::{BatchHeader, Epoch, ErrorCode, Now, Offset};
 use highwater_groups::{
     CommitRequest, CommittedOffset, Coordinator, GroupAnswer, GroupConfig, GroupRequest,
-    JoinAnswer, JoinRequest, MemberIdentity, Outbox, Output, Protocol, SyncAnswer, SyncRequest,
-    Ticket, WriteId,
+    JoinAnswer, JoinRequest, MemberIdentity, Order, Outbox, Output, Protocol, SyncAnswer,
+    SyncRequest, Ticket, WriteId,
 };
 
 pub const GROUP: &str = "group";
@@ -52,6 +52,8 @@ pub struct World {
     pub truncations: usize,
     pub not_accepted: usize,
     pub reminders: Vec<highwater_groups::Reminder>,
+    /// What the host still has to revive.
+    pub revivals: Vec<highwater_groups::Revival>,
     pub next_offset: i64,
     next_ticket: u64,
     restarts: u64,
@@ -73,6 +75,7 @@ impl World {
             truncations: 0,
             not_accepted: 0,
             reminders: Vec::new(),
+            revivals: Vec::new(),
             next_offset: 0,
             next_ticket: 0,
             restarts: 0,
@@ -90,6 +93,9 @@ impl World {
         self.in_flight.clear();
         self.restarts += 1;
         self.coordinator = Coordinator::new(self.config.clone(), 7 + self.restarts);
+        for revival in &self.revivals {
+            self.coordinator.revive(revival.clone());
+        }
         self.coordinator.begin_loading(0);
         for batch in &self.log {
             let header = BatchHeader::parse(batch).expect("valid");
@@ -111,7 +117,10 @@ impl World {
                     self.answers.insert(ticket, answer);
                 }
                 Output::Append { write, batch, .. } => self.in_flight.push_back((write, batch)),
-                Output::Order(reminder) => self.reminders.push(reminder),
+                Output::Order(Order::Remind(reminder)) => self.reminders.push(reminder),
+                Output::Order(Order::Revived { topic_id, .. }) => {
+                    self.revivals.retain(|it| it.topic_id != topic_id)
+                }
                 Output::Reload { .. } => unreachable!("groups undo failed writes themselves"),
                 Output::LossNotAccepted { .. } => self.not_accepted += 1,
                 Output::TruncateBefore { offset, .. } => {

@@ -9,6 +9,7 @@ mod durability;
 mod origins;
 mod parties;
 mod redrive_progress;
+mod revival;
 mod scenarios;
 mod share;
 mod share_starts;

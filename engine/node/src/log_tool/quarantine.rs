@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use highwater_base::TopicId;
 use highwater_base::disk::{BootDisk, DiskError};
-use highwater_broker::boot::restored::{PutBackError, put_back, read_note};
+use highwater_broker::boot::restored::{PutBackError, put_back};
 use highwater_broker::boot::set_aside::{directories, entries};
 use highwater_broker::quarantine::{Entry, Note, Reason};
 use highwater_cli::{Preview, Watch};
@@ -151,7 +151,7 @@ fn look_into(disk: &OsBootDisk, entry: Entry) -> Result<Held, LogToolError> {
     let path = entry.path();
     let topic = directories(disk, &path).map_err(at(&path))?.pop();
     let mut held = Held {
-        note: read_note(disk, entry).ok(),
+        note: Note::read(disk, entry).ok(),
         partitions: Vec::new(),
         bytes: 0,
         topic,

@@ -7,9 +7,8 @@ use std::process::ExitCode;
 
 use highwater_base::disk::BootDisk;
 use highwater_base::{Offset, TopicId};
-use highwater_broker::boot::restored::read_note;
 use highwater_broker::boot::set_aside::entries;
-use highwater_broker::quarantine::{self, Reason};
+use highwater_broker::quarantine::{self, Note, Reason};
 use highwater_cli_base::output::counted;
 use highwater_meta::METADATA_TOPIC;
 use highwater_meta::record::{MetadataRecord, decode_batch};
@@ -247,7 +246,7 @@ fn report_quarantine(disk: &dyn BootDisk, listener: &mut Listener<'_>) {
         }
     };
     for entry in found {
-        let note = read_note(disk, entry).ok();
+        let note = Note::read(disk, entry).ok();
         // Without a note, the path of the finding has the topic's id.
         let topic = note
             .as_ref()

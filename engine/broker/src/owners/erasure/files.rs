@@ -19,7 +19,6 @@ use crate::base::quarantine::{DIRECTORY, Entry, Note, Reason};
 const TOPICS: &str = "topics";
 /// A generation's files lie three directories below an entry of the quarantine.
 const LEVELS_MAX: u32 = 4;
-const NOTE_BYTES_MAX: usize = 1 << 20;
 
 struct Search<'a> {
     disk: &'a mut dyn BootDisk,
@@ -214,9 +213,7 @@ impl Search<'_> {
     /// The metadata forgets a deleted topic once the bucket is purged, but its note has its settings.
     /// Tiered storage can be turned off only with `remote.log.delete.on.disable=true`.
     fn was_tiered(&self, entry: Entry) -> bool {
-        let mut bytes = vec![0; NOTE_BYTES_MAX];
-        let len = self.disk.read(&entry.note_path(), 0, &mut bytes);
-        let note = len.ok().and_then(|len| Note::decode(&bytes[..len]));
+        let note = Note::read(&*self.disk, entry).ok();
         let is_turned_off = |(key, value): &(String, String)| {
             key == "remote.log.delete.on.disable" && value == "true"
         };

@@ -18,7 +18,7 @@ use highwater_base::transaction::{Claim, Marker};
 use highwater_base::{ErrorCode, Now};
 use highwater_groups::{
     Coordinator as GroupCoordinator, GroupAnswer, GroupConfig, GroupLimits, GroupRequest,
-    OFFSETS_TOPIC, Output, Reminder, ShareCommand, offsets_partition,
+    OFFSETS_TOPIC, Order, Output, ShareCommand, offsets_partition,
 };
 use highwater_meta::config::NodeConfig;
 use highwater_meta::internal_topics::InternalTopic;
@@ -43,7 +43,7 @@ impl Coordinator for GroupCoordinator {
     type Request = GroupRequest;
     type Response = GroupAnswer;
     type Notice = Infallible;
-    type Order = Reminder;
+    type Order = Order;
     const TOPIC: &'static InternalTopic = internal_topics::OFFSETS;
 
     fn create(config: &NodeConfig, limits: &Limits, id_seed: u64) -> Self {
@@ -117,11 +117,14 @@ impl Coordinator for GroupCoordinator {
         self.marker_appended(partition, marker)
     }
 
-    fn perform(_: &mut Groups, cx: &mut HostContext<'_>, reminder: Reminder) {
-        cx.out.mail(
-            cx.core.id,
-            Message::Queue(Box::new(QueueMail::Remind(reminder))),
-        );
+    fn perform(_: &mut Groups, cx: &mut HostContext<'_>, order: Order) {
+        match order {
+            Order::Remind(reminder) => {
+                let mail = Box::new(QueueMail::Remind(reminder));
+                cx.out.mail(cx.core.id, Message::Queue(mail));
+            }
+            Order::Revived { topic_id, index } => saved_offsets::discard(cx, topic_id, index),
+        }
     }
 
     fn has_lost_records(&self, partition: u32) -> bool {

@@ -8,10 +8,9 @@ use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
 use highwater_base::{CoreId, Offset, TopicId};
 
+use crate::base::quarantine::RESTORED_DIRECTORY as DIRECTORY;
 use crate::core::Core;
 use crate::policies::guards::Guards;
-
-const DIRECTORY: &str = "restored";
 
 /// Stores the ends of this core's logs in the topics that this startup has `restored`, and loads those of
 /// earlier startups.

@@ -12,9 +12,6 @@ use super::set_aside::{can_join, entries, holds_files};
 use crate::base::quarantine::{Entry, Note, Reason};
 use crate::parts::coordinators::groups::saved_offsets;
 
-/// Longest note that is read.
-const NOTE_BYTES_MAX: usize = 1 << 20;
-
 /// Why [`put_back`] has failed.
 #[derive(Debug)]
 pub enum PutBackError {
@@ -56,7 +53,7 @@ pub fn put_back(
     let path = restoring.note_path();
     let written = disk.write_whole(&path, &note.encode());
     written.map_err(at(&path))?;
-    saved_offsets::move_files(disk, entry, restoring).map_err(at(&entry.path()))?;
+    saved_offsets::put_back(disk, entry).map_err(at(&entry.path()))?;
     if is_empty {
         disk.rename(&from, &to).map_err(at(&from))?;
     } else {
@@ -94,7 +91,7 @@ pub(super) fn restored(boot: &dyn BootDisk, image: &mut Image) -> Result<Restore
             found.done.push(entry);
             continue;
         }
-        let note = read_note(boot, entry);
+        let note = Note::read(boot, entry);
         match note.and_then(|note| check(boot, image, entry, note)) {
             Err(why) => found.refused.push((entry, why)),
             Ok(note) => {
@@ -105,15 +102,6 @@ pub(super) fn restored(boot: &dyn BootDisk, image: &mut Image) -> Result<Restore
         }
     }
     Ok(found)
-}
-
-/// The note in an entry.
-pub fn read_note(boot: &dyn BootDisk, entry: Entry) -> Result<Note, String> {
-    let path = entry.note_path();
-    let mut bytes = vec![0; NOTE_BYTES_MAX];
-    let got = boot.read(&path, 0, &mut bytes);
-    let got = got.map_err(|error| format!("{path}: {error}"))?;
-    Note::decode(&bytes[..got]).ok_or_else(|| format!("{path} is corrupt"))
 }
 
 fn check(boot: &dyn BootDisk, image: &Image, entry: Entry, note: Note) -> Result<Note, String> {

@@ -136,7 +136,7 @@ fn deleted_data_that_a_crash_left_joins_what_was_moved_before_it() {
     let there = disk.list(&before.topic_path("old")).expect("it is there");
     assert_eq!(there.len(), 3);
     assert!(disk.paths("topics/old").is_empty());
-    let note = restored::read_note(&disk, before).expect("a note");
+    let note = Note::read(&disk, before).expect("a note");
     assert_eq!((note.topic.as_str(), note.partitions), ("old", 8));
     // The name of a partition is taken: nothing is written over.
     let path = format!("topics/old/{dead}/0/other.log");

@@ -3,9 +3,9 @@
 
 use highwater_base::Offset;
 use highwater_base::prng::Prng;
-use highwater_broker::boot::restored::{put_back, read_note};
+use highwater_broker::boot::restored::put_back;
 use highwater_broker::boot::set_aside::entries;
-use highwater_broker::quarantine::Reason;
+use highwater_broker::quarantine::{Note, Reason};
 use highwater_client::calls::ConfigResource;
 use highwater_client::{ClientError, Outcome};
 use highwater_store::segment::HEADER_BLOCK_BYTES;
@@ -130,7 +130,7 @@ impl World {
         let entry = entries
             .find(|it| it.reason == Reason::Deleted)
             .expect("the topic is in quarantine");
-        let note = read_note(disk, entry).expect("a deleted topic has a note");
+        let note = Note::read(disk, entry).expect("a deleted topic has a note");
         put_back(disk, entry, topic, &note).expect("the topic can be restored");
         if detail.chance(1, 2) {
             // The power fails between the registration of the topic and the verdicts.

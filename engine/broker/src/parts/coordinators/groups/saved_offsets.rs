@@ -1,21 +1,22 @@
 //! Keeps the groups' offsets of a deleted topic in its quarantine entry, so that they return with it.
 //!
-//! Each core of a standalone node writes those of its own groups to `offsets-CORE.json`. The restore moves
-//! these files to the entry `restoring`. Every core reads all of them at the next startup, because the
-//! number of cores may have changed.
+//! A standalone node writes one file for each partition of `__consumer_offsets` that has any. The restore
+//! moves these files to `restored/{topic id}`. A file stays there until its offsets are durable in their
+//! partition, so a startup after a crash finds it again.
 
 use std::sync::Arc;
 
 use highwater_base::TopicId;
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
-use highwater_groups::SavedOffset;
+use highwater_groups::{OFFSETS_TOPIC, Revival, SavedOffset};
 use serde::{Deserialize, Serialize};
 
 use super::Groups;
-use crate::base::quarantine::{DIRECTORY, Entry, Reason};
+use crate::base::quarantine::{Entry, RESTORED_DIRECTORY};
 use crate::core::Core;
 use crate::parts::context::Context;
+use crate::parts::host::HostContext;
 
 const FILE_PREFIX: &str = "offsets-";
 const FILE_SUFFIX: &str = ".json";
@@ -36,84 +37,102 @@ pub fn save(cx: &mut Context<'_>, topic: &Arc<str>, entry: Entry) {
         return;
     }
 
-    let offsets = cx.coordinators.groups.coordinator().offsets_in(topic);
     let row = |saved: SavedOffset| Row {
         group: saved.group.to_string(),
         partition: saved.partition,
         offset: saved.offset,
         metadata: saved.metadata.to_string(),
     };
-    let rows: Vec<Row> = offsets.into_iter().map(row).collect();
-    if !rows.is_empty() {
-        let path = format!(
-            "{}/{FILE_PREFIX}{}{FILE_SUFFIX}",
-            entry.path(),
-            cx.core.id.0
-        );
+    for (index, offsets) in cx.coordinators.groups.coordinator().offsets_in(topic) {
+        let rows: Vec<Row> = offsets.into_iter().map(row).collect();
         let bytes = serde_json::to_vec(&rows).expect("names and numbers are JSON");
-        cx.core.store.write_note(path, bytes, cx.out.disk());
+        cx.core
+            .store
+            .write_note(path_in(&entry.path(), index), bytes, cx.out.disk());
     }
 }
 
-/// The names and sizes of an entry's files with offsets.
-fn files(disk: &dyn BootDisk, entry: Entry) -> Result<Vec<(String, u64)>, DiskError> {
-    let all = disk.list(&entry.path())?.into_iter();
+fn path_in(directory: &str, index: u32) -> String {
+    format!("{directory}/{FILE_PREFIX}{index}{FILE_SUFFIX}")
+}
+
+fn directory_of(restored: TopicId) -> String {
+    format!("{RESTORED_DIRECTORY}/{restored}")
+}
+
+/// The partition of `__consumer_offsets` and the size of each file with offsets in a directory.
+fn files(disk: &dyn BootDisk, directory: &str) -> Result<Vec<(u32, u64)>, DiskError> {
+    let index_of = |name: &str| {
+        name.strip_prefix(FILE_PREFIX)?
+            .strip_suffix(FILE_SUFFIX)?
+            .parse()
+            .ok()
+    };
+    let all = disk.list(directory)?.into_iter();
     Ok(all
-        .filter(|file| file.name.starts_with(FILE_PREFIX) && file.name.ends_with(FILE_SUFFIX))
-        .map(|file| (file.name, file.size_bytes))
+        .filter_map(|file| Some((index_of(&file.name)?, file.size_bytes)))
         .collect())
 }
 
-/// Moves the saved offsets from one entry to another, which exists.
-pub fn move_files(disk: &mut dyn BootDisk, from: Entry, to: Entry) -> Result<(), DiskError> {
-    for (name, _) in files(disk, from)? {
-        disk.rename(
-            &format!("{}/{name}", from.path()),
-            &format!("{}/{name}", to.path()),
-        )?;
+/// Moves the saved offsets of an entry to where a startup looks for them.
+pub fn put_back(disk: &mut dyn BootDisk, entry: Entry) -> Result<(), DiskError> {
+    let (from, to) = (entry.path(), directory_of(entry.topic_id));
+    for (index, _) in files(disk, &from)? {
+        // An earlier restore of the topic may have left a file, whose offsets are older.
+        disk.remove(&path_in(&to, index))?;
+        disk.rename(&path_in(&from, index), &path_in(&to, index))?;
     }
     Ok(())
 }
 
-/// Hands the saved offsets of the topics that this startup has `restored` to the core's coordinator.
+/// Hands the saved offsets of restored topics to the core's coordinator, for the partitions that it has.
 ///
 /// # Errors
 /// A message that names the path. Without its offsets, a group would repeat or skip the whole topic.
-pub fn revive(
-    core: &Core,
-    groups: &mut Groups,
-    disk: &dyn BootDisk,
-    restored: &[TopicId],
-) -> Result<(), String> {
-    if restored.is_empty() {
+pub fn revive(core: &Core, groups: &mut Groups, disk: &dyn BootDisk) -> Result<(), String> {
+    let offsets_topic = core.image.topic_by_name(OFFSETS_TOPIC);
+    let Some(offsets_topic) = offsets_topic.and_then(|topic| core.table.by_id(topic.id)) else {
         return Ok(());
-    }
+    };
+    let listed = match disk.list(RESTORED_DIRECTORY) {
+        Err(DiskError::NotFound) => return Ok(()),
+        other => other.map_err(|error| format!("{RESTORED_DIRECTORY}: {error}"))?,
+    };
 
-    let listed = disk
-        .list(DIRECTORY)
-        .map_err(|error| format!("{DIRECTORY}: {error}"))?;
-    let entries = listed.iter().filter_map(|it| Entry::parse(&it.name));
-    for entry in
-        entries.filter(|it| it.reason == Reason::Restoring && restored.contains(&it.topic_id))
+    for topic in listed
+        .iter()
+        .filter_map(|it| core.image.topic(TopicId::parse(&it.name)?))
     {
-        let Some(topic) = core.image.topic(entry.topic_id) else {
-            continue;
-        };
-        let files = files(disk, entry).map_err(|error| format!("{}: {error}", entry.path()))?;
-        for (name, size_bytes) in files {
-            let rows = read(disk, &format!("{}/{name}", entry.path()), size_bytes)?;
-            groups
-                .coordinator_mut()
-                .revive(rows.into_iter().map(|row| SavedOffset {
-                    group: row.group.into(),
-                    topic: Arc::clone(&topic.name),
-                    partition: row.partition,
-                    offset: row.offset,
-                    metadata: row.metadata.into(),
-                }));
+        let directory = directory_of(topic.id);
+        let files = files(disk, &directory).map_err(|error| format!("{directory}: {error}"))?;
+        for (index, size_bytes) in files {
+            if offsets_topic.local_logs().all(|(local, _)| local != index) {
+                continue;
+            }
+
+            let rows = read(disk, &path_in(&directory, index), size_bytes)?;
+            let offsets = rows.into_iter().map(|row| SavedOffset {
+                group: row.group.into(),
+                partition: row.partition,
+                offset: row.offset,
+                metadata: row.metadata.into(),
+            });
+            groups.coordinator_mut().revive(Revival {
+                topic: Arc::clone(&topic.name),
+                topic_id: topic.id,
+                index,
+                offsets: offsets.collect(),
+            });
         }
     }
     Ok(())
+}
+
+/// Removes a file whose offsets are durable, or a later startup would bring deleted groups back.
+pub(super) fn discard(cx: &mut HostContext<'_>, topic: TopicId, index: u32) {
+    cx.core
+        .store
+        .discard(path_in(&directory_of(topic), index), cx.out.disk());
 }
 
 fn read(disk: &dyn BootDisk, path: &str, size_bytes: u64) -> Result<Vec<Row>, String> {
