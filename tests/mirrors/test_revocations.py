@@ -186,6 +186,33 @@ def test_an_application_that_has_switched_keeps_its_rights(args):
 
 
 @pytest.mark.middle
+def test_no_revoked_right_of_a_switched_application_opens_a_copy(args):
+    with two_nodes(args) as (east, west, mirror):
+        command(east, "topic", "create", "order-log", "invoices")
+        grant(east, "wide", "--topic=order", "--prefixed")
+        grant(east, "narrow", "--topic=inv", "--prefixed")
+        grant(east, "Group:desk", "--topic=*", "--transactional-id=desk")
+        grant(east, "Group:desk", "--topic=invoices", "--deny")
+        command(east, "role", "add", "desk", "ann")
+        mirror.create("--acls").run(*PROMOTE, "--topic=order-log", "--topic=invoices",
+                                    "--timeout=60s")
+        assert "User:ann" in command(west, "role", "list")
+
+        with while_down(west):
+            for user in ("wide", "narrow"):
+                revoke(east, user)
+            command(east, "role", "remove", "desk", "ann", "--yes")
+        kept = ("desk:*", "desk:desk", "-desk:invoices", "wide:order-log", "ann:order-log",
+                "ann:invoices", "-ann:invoices", "ann:desk")
+        gets(west, *kept, "narrow:inv+")
+        mirror.shows("User:narrow Read on Topic inv*")
+        assert "User:ann" not in command(west, "role", "list")
+
+        command(east, "topic", "create", "inventory")
+        gets(west, *kept, "narrow:invoices")
+
+
+@pytest.mark.middle
 def test_the_way_back_follows_the_revocations_of_the_new_source(args):
     with two_nodes(args) as (east, west, mirror):
         for user in ("early", "late"):

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | none | was made here, and the source has not had it | it stays |
 //! | `Copied` | was made by the mirror | the mirror removes it |
+//! | `Revoked` | is a copy that a switched application may need | the same, if it opens a copied topic |
 //! | `Shared` | was made here, and the source has had it too | it stays; a permission is a fault |
 //! | `Doubtful` | may be either | the same |
 //!
@@ -52,6 +53,7 @@ impl Right<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     Copied,
+    Revoked,
     Shared,
     Doubtful,
 }
@@ -60,13 +62,19 @@ impl Origin {
     fn name(self) -> &'static str {
         match self {
             Origin::Copied => "copied",
+            Origin::Revoked => "revoked",
             Origin::Shared => "shared",
             Origin::Doubtful => "doubtful",
         }
     }
 
     fn named(name: &str) -> Option<Origin> {
-        let all = [Origin::Copied, Origin::Shared, Origin::Doubtful];
+        let all = [
+            Origin::Copied,
+            Origin::Revoked,
+            Origin::Shared,
+            Origin::Doubtful,
+        ];
         all.into_iter().find(|it| it.name() == name)
     }
 }
@@ -82,12 +90,12 @@ pub(super) struct Sighting {
 fn next_origin(former: Option<Origin>, seen: Sighting, inherits: bool) -> Option<Origin> {
     let is_inherited = inherits && seen.is_in_scope;
     match (former, seen.is_at_source) {
-        (Some(Origin::Copied), true) => former,
+        (Some(Origin::Copied | Origin::Revoked), true) => Some(Origin::Copied),
         (Some(Origin::Doubtful), true) if seen.is_in_scope => Some(Origin::Copied),
         (Some(Origin::Doubtful), true) => former,
         (_, true) if is_inherited => Some(Origin::Copied),
         (_, true) => Some(Origin::Shared),
-        (Some(Origin::Copied), false) if inherits => Some(Origin::Doubtful),
+        (Some(Origin::Copied | Origin::Revoked), false) if inherits => Some(Origin::Doubtful),
         (None, false) if is_inherited => Some(Origin::Doubtful),
         (_, false) => former,
     }
@@ -138,7 +146,8 @@ impl Origins {
 
     /// Whether the mirror removes this right if the source lacks it.
     pub fn follows(&self, right: Right<'_>) -> bool {
-        !self.inherits && (self.of(right) == Some(Origin::Copied) || mutant("I70"))
+        let is_copy = matches!(self.of(right), Some(Origin::Copied | Origin::Revoked));
+        !self.inherits && (is_copy || mutant("I70"))
     }
 
     /// `None` makes the right this cluster's own.
@@ -189,7 +198,7 @@ pub async fn keep_rights<R: Runtime>(local: &Client<R>, mirror: &str) -> Result<
     ledger.retain(|_, value| {
         !matches!(
             Origin::named(value),
-            Some(Origin::Shared | Origin::Doubtful)
+            Some(Origin::Revoked | Origin::Shared | Origin::Doubtful)
         )
     });
     ledger.save(local).await

@@ -1,93 +1,29 @@
 //! Removes the copied ACLs and members of roles that the source no longer has. Three kinds stay:
 //!
-//! * The rights of an application that has switched to this cluster. A migration revokes them at the source
-//!   to keep the application away from there.
+//! * The rights of an application that has [switched](super::switched) to this cluster.
 //! * A denial that limits a permission which only this cluster has. Removing it would allow what neither
 //!   cluster has allowed.
 //! * A denial that any broker of the source still lists, or may list.
-//!
-//! A switched application does lose a revoked ACL on a topic that is still being copied. It would otherwise
-//! go on getting the source's new records.
 
 use std::collections::BTreeSet;
 
 use highwater_base::mutants::mutant;
 use highwater_client::calls::{AlterRoles, CreateAcls, DeleteAcls, DescribeAcls, Target};
 use highwater_client::driver::{Gap, Runtime};
+use highwater_meta::mirror::PAGE_MAX;
 use highwater_meta::mirror::account::{Entry, Subject, Weight};
-use highwater_meta::mirror::{Description, PAGE_MAX, Phase};
-use highwater_security::acl::{ALL_USERS, Acl, AclFilter, Permission, ResourceType};
+use highwater_security::acl::{Acl, AclFilter, Permission};
 use highwater_security::groups::Membership;
 
 use super::origins::{Origin, Right, Sighting};
 use super::overlap::{Grounds, Rules, limits};
 use super::scope::{Scope, prefix_of};
+use super::switched::inherited;
 use super::{Round, note};
 use crate::MirrorError;
 use crate::account::listed;
+use crate::error::is_denial;
 use crate::sites::Sites;
-
-/// The topics that have switched to this cluster while the mirror goes on, and who has rights on them.
-#[derive(Debug, Default)]
-pub(super) struct Switched {
-    topics: BTreeSet<String>,
-    principals: BTreeSet<String>,
-}
-
-impl Switched {
-    pub fn of(mirror: &Description, ours: &Rules) -> Switched {
-        let released = mirror
-            .topics
-            .iter()
-            .filter(|it| it.link.phase == Phase::Released);
-        let existing = released.filter(|it| !it.partitions.is_empty() && !mutant("I72"));
-        let mut switched = Switched {
-            topics: existing.map(|it| it.link.topic.clone()).collect(),
-            ..Switched::default()
-        };
-
-        let permissions = ours
-            .acls
-            .iter()
-            .filter(|it| it.permission == Permission::Allow);
-        let on_topics = permissions.filter(|acl| switched.covers_topic(acl));
-        let mut principals: BTreeSet<_> = on_topics.map(|acl| acl.principal.clone()).collect();
-        let members = ours
-            .members
-            .iter()
-            .filter(|it| principals.contains(&it.role));
-        let members: Vec<_> = members.map(|it| it.member.clone()).collect();
-        principals.extend(members);
-        switched.principals = principals;
-        switched
-    }
-
-    fn covers_topic(&self, acl: &Acl) -> bool {
-        // The names with a prefix follow that prefix directly.
-        let first = prefix_of(acl).unwrap_or(&acl.name).to_owned();
-        let nearest = self.topics.range(first..).next();
-        acl.resource_type == ResourceType::Topic && nearest.is_some_and(|topic| acl.covers(topic))
-    }
-
-    fn has_principal(&self, principal: &str) -> bool {
-        self.principals.contains(principal)
-            || self.principals.contains(ALL_USERS)
-            || principal == ALL_USERS && !self.topics.is_empty()
-    }
-
-    /// Whether an ACL is about one switched topic, and so no longer concerns the mirror.
-    fn owns(&self, acl: &Acl) -> bool {
-        prefix_of(acl).is_none() && self.covers_topic(acl)
-    }
-
-    /// Whether an application in this cluster may depend on an ACL.
-    fn may_need(&self, acl: &Acl) -> bool {
-        match acl.resource_type {
-            ResourceType::Topic => self.covers_topic(acl),
-            _ => self.has_principal(&acl.principal),
-        }
-    }
-}
 
 fn described(acl: &Acl) -> String {
     let Acl {
@@ -106,7 +42,7 @@ fn described(acl: &Acl) -> String {
 }
 
 impl Round {
-    /// The copied ACLs of one kind that the source lacks, and that no switched application may need.
+    /// The copied ACLs of one kind that the source lacks, and that stay for no switched application.
     fn revoked(&mut self, permission: Permission) -> Vec<Acl> {
         let grounds = Grounds::of(&self.theirs);
         let mut revoked = Vec::new();
@@ -119,8 +55,8 @@ impl Round {
             if grounds.support(acl) || !self.origins.follows(Right::Acl(acl)) {
                 continue;
             }
-            if self.switched.may_need(acl) {
-                self.origins.set(Right::Acl(acl), Some(Origin::Doubtful));
+            if self.switched.may_need(acl) && !self.switched.opens_a_copy(acl) {
+                self.origins.set(Right::Acl(acl), Some(Origin::Revoked));
             } else {
                 revoked.push(acl.clone());
             }
@@ -128,13 +64,43 @@ impl Round {
         revoked
     }
 
-    /// The denials among these whose removal would allow something that the source does not allow.
-    fn still_needed(&self, denials: impl IntoIterator<Item = Acl>) -> BTreeSet<Acl> {
+    /// The copied members that the source's roles lack, except those that stay for a switched application.
+    fn revoked_members(&mut self) -> Vec<Membership> {
+        let opening = self
+            .ours
+            .acls
+            .iter()
+            .filter(|acl| self.switched.opens_a_copy(acl));
+        let with_copies: BTreeSet<_> = opening.map(|acl| &acl.principal).collect();
+
+        let mut revoked = Vec::new();
+        for membership in self.ours.members.difference(&self.theirs.members) {
+            if !self.origins.follows(Right::Member(membership)) {
+                continue;
+            }
+            let role = &membership.role;
+            if self.switched.has_principal(role) && !with_copies.contains(role) {
+                self.origins
+                    .set(Right::Member(membership), Some(Origin::Revoked));
+            } else {
+                revoked.push(membership.clone());
+            }
+        }
+        revoked
+    }
+
+    /// The denials among these whose removal would allow something that the source does not allow. `added`
+    /// has the permissions that this cluster is about to get.
+    fn still_needed(
+        &self,
+        denials: impl IntoIterator<Item = Acl>,
+        added: &BTreeSet<Acl>,
+    ) -> BTreeSet<Acl> {
         let grounds = Grounds::of(&self.theirs);
         let permissions = self
             .ours
             .acls
-            .iter()
+            .union(added)
             .filter(|it| it.permission == Permission::Allow);
         let only_here: Vec<_> = permissions.filter(|acl| !grounds.support(acl)).collect();
         let is_needed = |denial: &Acl| {
@@ -226,6 +192,24 @@ impl<R: Runtime> Sites<R> {
         }
     }
 
+    fn log_departure(&self, round: &Round, membership: &Membership) {
+        let mirror = &self.mirror.name;
+        if round.switched.has_principal(&membership.role) {
+            tracing::warn!(
+                mirror,
+                ?membership,
+                "removed a switched application from a role that has rights on copied topics, because the \
+                 source has done so; it keeps the role's rights on switched topics as ACLs of its own"
+            );
+        } else {
+            tracing::info!(
+                mirror,
+                ?membership,
+                "removed a member that the source's role has lost"
+            );
+        }
+    }
+
     async fn delete_acls(&self, round: &mut Round, acls: &[Acl]) -> Result<(), MirrorError> {
         for page in acls.chunks(PAGE_MAX) {
             let filters = page.iter().map(AclFilter::exactly).collect();
@@ -257,48 +241,61 @@ impl<R: Runtime> Sites<R> {
         Ok(())
     }
 
+    /// Creates the permissions that a switched application keeps of a right that is about to go.
+    async fn keep_parts(
+        &self,
+        round: &mut Round,
+        parts: &BTreeSet<Acl>,
+    ) -> Result<(), MirrorError> {
+        let missing: Vec<_> = parts.difference(&round.ours.acls).cloned().collect();
+        match self.create_acls(round, &missing).await {
+            // The revoked right must not stay because the mirror's owner may not grant its parts.
+            Err(MirrorError::Local(error)) if is_denial(&error) => {
+                let (mirror, why) = (&self.mirror.name, MirrorError::Local(error).for_copier());
+                tracing::warn!(
+                    mirror,
+                    why,
+                    "a switched application loses its rights on the switched topics"
+                );
+                Ok(())
+            }
+            other => other,
+        }
+    }
+
     pub(super) async fn revoke_permissions(&self, round: &mut Round) -> Result<(), MirrorError> {
-        let revoked = round.revoked(Permission::Allow);
-        self.delete_acls(round, &revoked).await
+        let revoked = round.revoked(Permission::Allow).into_iter();
+        let (wide, others): (Vec<_>, Vec<_>) =
+            revoked.partition(|acl| round.switched.may_need(acl));
+        self.delete_acls(round, &others).await?;
+
+        let parts = round.switched.narrowed(&wide);
+        self.keep_parts(round, &parts).await?;
+        self.delete_acls(round, &wide).await
     }
 
     pub(super) async fn revoke_members(&self, round: &mut Round) -> Result<(), MirrorError> {
-        let mut revoked = Vec::new();
-        for membership in round.ours.members.difference(&round.theirs.members) {
-            if !round.origins.follows(Right::Member(membership)) {
-                continue;
-            }
-            if round.switched.has_principal(&membership.role) {
-                round
-                    .origins
-                    .set(Right::Member(membership), Some(Origin::Doubtful));
-            } else {
-                revoked.push(membership.clone());
-            }
-        }
+        let revoked = round.revoked_members();
         if revoked.is_empty() {
             return Ok(());
         }
 
-        // A member that leaves a role leaves its denials too, so it first gets those that it still needs.
-        let denials: Vec<_> = round
-            .ours
-            .acls
+        let of_switched = revoked
             .iter()
-            .filter(|it| it.permission == Permission::Deny)
+            .filter(|it| round.switched.has_principal(&it.role));
+        let permissions: Vec<_> = of_switched
+            .flat_map(|it| inherited(&round.ours, it, Permission::Allow))
             .collect();
-        let of_members = revoked.iter().flat_map(|Membership { role, member }| {
-            let of_role = denials
-                .iter()
-                .filter(move |denial| denial.principal == *role);
-            of_role.map(move |denial| Acl {
-                principal: member.clone(),
-                ..(*denial).clone()
-            })
-        });
-        let needed = round.still_needed(of_members);
+        let parts = round.switched.narrowed(&permissions);
+
+        // A member that leaves a role leaves its denials too, so it first gets those that it still needs.
+        let denials = revoked
+            .iter()
+            .flat_map(|it| inherited(&round.ours, it, Permission::Deny));
+        let needed = round.still_needed(denials, &parts);
         let missing: Vec<_> = needed.difference(&round.ours.acls).cloned().collect();
         self.create_acls(round, &missing).await?;
+        self.keep_parts(round, &parts).await?;
 
         for membership in revoked {
             let call = AlterRoles {
@@ -317,12 +314,7 @@ impl<R: Runtime> Sites<R> {
                     .push(Entry::new(Subject::Rights, Weight::Fault, text));
                 continue;
             }
-            let mirror = &self.mirror.name;
-            tracing::info!(
-                mirror,
-                ?membership,
-                "removed a member that the source's role has lost"
-            );
+            self.log_departure(round, &membership);
             round.origins.set(Right::Member(&membership), None);
             round.ours.members.remove(&membership);
         }
@@ -336,7 +328,7 @@ impl<R: Runtime> Sites<R> {
             return Ok(());
         }
 
-        let needed = round.still_needed(lifted.iter().cloned());
+        let needed = round.still_needed(lifted.iter().cloned(), &BTreeSet::new());
         lifted.retain(|denial| !needed.contains(denial));
         if let Some(denials) = listed("denial", &needed.iter().map(described).collect()) {
             round.entries.push(note(format!(
