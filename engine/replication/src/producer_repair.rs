@@ -1,22 +1,24 @@
 //! Logs with incomplete producer state get it from another replica
 //! (`highwater_store::Store::lacks_producers`). Each asks all replicas that it reaches, until one has
-//! supplied the whole state.
+//! supplied the whole state. It gives up only if all replicas are up and none supplies it, because one that
+//! is down may have it.
 
 use std::collections::BTreeMap;
 
+use highwater_base::mutants::mutant;
 use highwater_store::{LogId, Store};
 
 use crate::effect::{Effect, Step};
 use crate::replicator::Replicator;
 
 const ASK_AGAIN_MS: u64 = 100;
-/// A log goes on without the state after so many requests to replicas that it reaches: ten seconds.
+/// A log goes on without the state after so many requests to all its replicas: ten seconds.
 const ROUNDS_MAX: u32 = 100;
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerRepairs {
-    /// How often each log has asked.
+    /// How often each log has asked all its replicas.
     rounds: BTreeMap<LogId, u32>,
     ask_at_ns: u64,
 }
@@ -67,16 +69,17 @@ impl Replicator {
             step.effects.push_back(Effect::LostProducers(log));
             return false;
         }
-        let mut reaches_any = false;
-        for node in nodes {
-            if let Some(link) = self.link_for(step, node, partition) {
-                reaches_any = true;
 
+        let mut reached = 0;
+        for node in &nodes {
+            if let Some(link) = self.link_for(step, *node, partition) {
+                reached += 1;
                 link.frame()
                     .request_producers(partition, step.store.live_start(log));
             }
         }
-        *rounds += u32::from(reaches_any);
+        let has_asked_all = reached > 0 && (reached == nodes.len() || mutant("P57"));
+        *rounds += u32::from(has_asked_all);
         true
     }
 }

@@ -1,13 +1,15 @@
-//! A follower that is reset gets its leader's producer state.
+//! A follower that is reset gets its leader's producer state. A replica that has lost some gets it from
+//! another.
 
 use highwater_base::prng::Prng;
 use highwater_base::{BatchHeader, Offset};
+use highwater_store::segment::partition_directory;
 
 use crate::batch;
 use crate::core::Core;
 use crate::failover::wait;
 use crate::repair::{PARTITION, replica, world};
-use crate::run::World;
+use crate::run::{World, replay_journal};
 
 const US: u64 = 1_000;
 
@@ -88,4 +90,65 @@ fn a_replica_that_was_reset_knows_a_resent_batch() {
         world.start(follower);
         assert_knows(&mut world, follower, &batches);
     }
+}
+
+/// Time passes, and no client appends.
+fn rest(world: &mut World, ms: u64) {
+    let until_ns = world.machines.now().monotonic_ns + ms * 1_000 * US;
+    while world.machines.next(until_ns).is_some() {}
+}
+
+/// Flips a bit of a batch in the files of a node that is down.
+fn corrupt(world: &mut World, node: usize, batch: &[u8]) {
+    world.nodes[node].is_corrupt = true;
+    let disk = world.machines.disk(node);
+    replay_journal(disk);
+
+    // The leader has set the offset and the epoch, which come before the CRC.
+    let checked = &batch[17..];
+    let directory = partition_directory("topic-1", PARTITION.0, PARTITION.1);
+    for path in disk
+        .paths(&directory)
+        .iter()
+        .filter(|it| it.ends_with(".log"))
+    {
+        disk.damage(path, |bytes| {
+            if let Some(at) = bytes.windows(checked.len()).position(|it| it == checked) {
+                bytes[at + checked.len() - 1] ^= 1;
+            }
+        });
+    }
+}
+
+#[test]
+fn a_leader_waits_for_the_producer_state_of_a_replica_that_is_down() {
+    let mut world = world(0);
+    let leader = world.leaders(PARTITION)[0].machine;
+    let (bytes, offset) = produce(&mut world, leader, (1, 0));
+    rest(&mut world, 500);
+    (0..3).for_each(|node| world.kill(node));
+    for node in 0..2 {
+        corrupt(&mut world, node, &bytes);
+        world.start(node);
+    }
+
+    // The election in doubt and that of the controller each wait for node 2.
+    rest(&mut world, 30_000);
+    let leader = world.leaders(PARTITION)[0].machine;
+    for node in 0..2 {
+        world.machines.step(replica(&world, node), |core, _, _| {
+            core.store
+                .follow_log_start(core.logs[&PARTITION], offset.plus(1));
+        });
+    }
+    let lacks_state = |world: &World| {
+        let core = core(world, leader);
+        core.store.lacks_producers(core.logs[&PARTITION])
+    };
+    rest(&mut world, 15_000);
+    assert!(lacks_state(&world));
+
+    world.start(2);
+    wait(&mut world, |world| !lacks_state(world));
+    assert_knows(&mut world, leader, &[(bytes, offset)]);
 }
