@@ -11,7 +11,7 @@ import pytest
 
 from kit import commands, machine
 from kit.cluster import host_of
-from kit.seeded import JOIN_S, Node, SeededCluster
+from kit.seeded import Node, SeededCluster
 
 pytestmark = pytest.mark.middle
 
@@ -23,12 +23,6 @@ def serve(args: Namespace, home: Path, where: Path, address: str, *words: object
     environment = SMALL | {"HOME": str(home), "XDG_STATE_HOME": ""}
     command = [Path(args.binary).resolve(), "serve", "--listen", address, *words]
     return Node(command, address, environment=environment, before=lambda: os.chdir(where))
-
-
-def refusal(node: Node) -> str:
-    assert node.process.wait(JOIN_S) == 1
-    node.output.finish()
-    return node.log[-1]
 
 
 def topics(args: Namespace, node: Node, *create: str) -> str:
@@ -45,7 +39,7 @@ def test_a_standalone_node_does_not_start_empty(args: Namespace, path: Path) -> 
     data_dir = first / "highwater-data"
     topics(args, serve(args, path, first, address), "orders")
 
-    assert f"--data-dir {data_dir}" in refusal(serve(args, path, second, address))
+    assert f"--data-dir {data_dir}" in serve(args, path, second, address).refusal()
     assert not list(second.iterdir())
     assert "orders" in topics(args, serve(args, path, second, address, "--data-dir", data_dir))
     assert "orders" in topics(args, serve(args, path, first, address))
@@ -66,11 +60,11 @@ def test_a_startup_on_a_copy_keeps_the_link(args: Namespace, path: Path, has_see
     copy = shutil.copytree(original, path / "drill" / "highwater-data")
     assert "orders" in topics(args, serve(args, path, copy.parent, address, *seeds))
 
-    said = refusal(serve(args, path, path / "b", address, *seeds))
+    said = serve(args, path, path / "b", address, *seeds).refusal()
     assert str(original) in said and str(copy) in said, said
     shutil.rmtree(copy)
     for check in ((), ("--check",)):
-        said = refusal(serve(args, path, path / "b", address, *seeds, *check))
+        said = serve(args, path, path / "b", address, *seeds, *check).refusal()
         assert f"--data-dir {original}" in said, said
 
 
@@ -81,7 +75,7 @@ def test_an_absent_volume_is_no_wish_to_start_over(args: Namespace, path: Path) 
 
     # Another node prunes the links meanwhile.
     topics(args, serve(args, path, path / "c", f"127.0.0.1:{machine.free_port()}"))
-    said = refusal(serve(args, path, path / "b", address))
+    said = serve(args, path, path / "b", address).refusal()
     assert f"{volume}/highwater-data, whose parent is missing" in said, said
 
     (link,) = re.findall(r"`rm (.*)`", said)
@@ -93,7 +87,7 @@ def test_a_directory_without_a_link_is_found_in_the_home(args: Namespace, path: 
     address = f"127.0.0.1:{machine.free_port()}"
     topics(args, serve(args, path, path, address), "orders")
     shutil.rmtree(path / ".local")
-    assert f"--data-dir {path}/highwater-data" in refusal(serve(args, path, path / "b", address))
+    assert f"--data-dir {path}/highwater-data" in serve(args, path, path / "b", address).refusal()
 
 
 def test_a_node_without_a_home_starts_and_warns(args: Namespace, path: Path) -> None:
@@ -119,7 +113,7 @@ def test_a_cluster_is_not_founded_again(args: Namespace, path: Path) -> None:
             cluster[number].stop()
 
         for number in numbers:
-            said = refusal(cluster.begin(number, "elsewhere"))
+            said = cluster.begin(number, "elsewhere").refusal()
             assert f"--data-dir {path}/{number}/first/highwater-data" in said, said
 
         cluster.start(*numbers)

@@ -29,6 +29,13 @@ class Node(Server):
     def has_joined(self) -> bool:
         return any("ready on" in line for line in self.log)
 
+    def refusal(self) -> str:
+        """The message of a node that has to exit without serving."""
+        assert self.process.wait(JOIN_S) == 1
+        self.output.finish()
+        assert not self.has_joined(), self.output.tail()
+        return next(line for line in reversed(self.log) if line.startswith("highwater: "))
+
 
 class SeededCluster:
     """`launch` starts a node by its number, on a directory. A context manager that kills all."""

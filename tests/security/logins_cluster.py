@@ -6,7 +6,7 @@ from pathlib import Path
 from clusters.seeded_topics import seeded
 from kit import machine
 from kit.cluster import host_of
-from kit.seeded import JOIN_S, Node
+from kit.seeded import JOIN_S
 from kit.waiting import until
 
 NODES = (1, 2, 3)
@@ -47,11 +47,3 @@ class LoginsCluster:
 
     def members(self) -> list[int]:
         return sorted(it["id"] for it in self.nodes.json("cluster", "describe")["brokers"])
-
-
-def refusal(node: Node) -> str:
-    """The last line of a node that has to exit without serving."""
-    assert node.process.wait(JOIN_S) != 0
-    node.output.finish()
-    assert not node.has_joined(), node.output.tail()
-    return next(line for line in reversed(node.log) if line.startswith("highwater: "))

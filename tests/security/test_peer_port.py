@@ -12,7 +12,7 @@ from kit.cluster import Place, format_nodes, host_of
 from kit.highwater import Highwater, refused_start
 from kit.messages import call
 from kit.waiting import until
-from security.logins_cluster import NODES, OPEN_ON_PURPOSE, LoginsCluster, refusal
+from security.logins_cluster import NODES, OPEN_ON_PURPOSE, LoginsCluster
 
 
 def logins() -> list[str]:
@@ -25,7 +25,7 @@ def test_a_new_cluster_with_logins_is_refused(args: Namespace, path: Path) -> No
     cluster = LoginsCluster(args, path)
     with cluster.nodes:
         for node in NODES:
-            assert "peer_tls" in refusal(cluster.nodes.begin(node, *cluster.logins(node)))
+            assert "peer_tls" in cluster.nodes.begin(node, *cluster.logins(node)).refusal()
             assert not (cluster.nodes.data_dir(node) / "superblock").exists()
 
     peer_address = f"127.0.0.1:{machine.free_port()}"
@@ -88,8 +88,8 @@ def test_a_node_joins_only_with_the_protections_of_the_others(args: Namespace, p
             commands.output(args.binary, "topic", "create", f"t{node}", address=nodes[node].address)
         assert "peer-port-open" not in cluster.critical()
 
-        assert "allow_anonymous" in refusal(nodes.begin(4, audit))
-        assert "audit_log_file" in refusal(nodes.begin(4, *cluster.logins(4), OPEN_ON_PURPOSE))
+        assert "allow_anonymous" in nodes.begin(4, audit).refusal()
+        assert "audit_log_file" in nodes.begin(4, *cluster.logins(4), OPEN_ON_PURPOSE).refusal()
         nodes.begin(4, *cluster.logins(4), OPEN_ON_PURPOSE, "--set=audit_log_file=")
         nodes[4].logs("ready on")
         assert cluster.members() == [1, 2, 3, 4]
@@ -102,12 +102,12 @@ def test_a_founder_without_logins_never_serves(args: Namespace, path: Path, foun
     with cluster.nodes as nodes:
         for node in NODES:
             nodes.begin(node, OPEN_ON_PURPOSE, *(() if node == founder else cluster.logins(node)))
-        assert "allow_anonymous" in refusal(nodes[founder])
+        assert "allow_anonymous" in nodes[founder].refusal()
         for node in set(NODES) - {founder}:
             nodes[node].logs("ready on")
 
         # The founder may have registered and published its settings, but has not served.
-        assert "allow_anonymous" in refusal(nodes.begin(founder, OPEN_ON_PURPOSE))
+        assert "allow_anonymous" in nodes.begin(founder, OPEN_ON_PURPOSE).refusal()
         nodes.begin(founder, OPEN_ON_PURPOSE, *cluster.logins(founder)).logs("ready on")
 
 

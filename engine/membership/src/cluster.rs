@@ -342,6 +342,16 @@ impl Cluster {
         self.had_unclean_election
     }
 
+    /// Whether a partition of this topic has had one.
+    #[must_use]
+    pub fn had_unclean_election_in(&self, topic: TopicId) -> bool {
+        self.had_unclean_election
+            && self
+                .partitions_from((topic, PartitionIndex(0)))
+                .take_while(|((id, _), _)| *id == topic)
+                .any(|(_, assignment)| assignment.unclean_epoch.is_some())
+    }
+
     /// The [`version`] that is finalized.
     #[must_use]
     pub fn version(&self) -> u16 {

@@ -33,6 +33,9 @@ struct ProtectionsFile {
     /// `protections`, and those that the run may have had. Empty if the file is current.
     #[serde(skip)]
     assumed: Protections,
+    /// The file is older than the last run, as after a run of an earlier release.
+    #[serde(skip)]
+    is_outdated: bool,
 }
 
 /// `None` if the directory has no such file, or one that cannot be read.
@@ -63,7 +66,11 @@ fn last_startup(config: &NodeConfig, disk: &OsBootDisk) -> ProtectionsFile {
     };
     let mut last = match file {
         Some(file) if file.run >= superblock.served_run => return file,
-        file => file.unwrap_or_default(),
+        Some(file) => ProtectionsFile {
+            is_outdated: true,
+            ..file
+        },
+        None => ProtectionsFile::default(),
     };
 
     let image = StoredMetadata::read(disk, superblock.node_id).image;
@@ -78,11 +85,12 @@ fn last_startup(config: &NodeConfig, disk: &OsBootDisk) -> ProtectionsFile {
     last
 }
 
-/// Compares a configuration with what its data directory remembers. It writes nothing.
+/// Compares a configuration with what its data directory remembers. It writes nothing. Returns whether
+/// an earlier release has used the directory since this one.
 ///
 /// # Errors
 /// The configuration omits a protection, or would make a new member with logins and an open peer port.
-pub(crate) fn check(config: &NodeConfig) -> Result<(), BootError> {
+pub(crate) fn check(config: &NodeConfig) -> Result<bool, BootError> {
     let disk = OsBootDisk::new(&config.data_dir, false);
     let last = last_startup(config, &disk);
     let (known, assumed) = (
@@ -100,20 +108,12 @@ pub(crate) fn check(config: &NodeConfig) -> Result<(), BootError> {
     }
 
     // A member that has served keeps running with an open peer port, and reports a critical condition.
-    if last.is_member {
-        return Ok(());
-    }
-    if !config.seeds.is_empty() || ClusterFile::read(&disk, &config.data_dir)?.is_some() {
+    if !last.is_member
+        && (!config.seeds.is_empty() || ClusterFile::read(&disk, &config.data_dir)?.is_some())
+    {
         config.check_new_member().map_err(BootError::of)?;
     }
-    Ok(())
-}
-
-/// Whether the file exists and is older than the last run, as after a run of an earlier release.
-pub(crate) fn is_outdated(config: &NodeConfig) -> bool {
-    let superblock = Superblock::open(&OsBootDisk::new(&config.data_dir, false));
-    superblock
-        .is_ok_and(|superblock| read(config).is_some_and(|file| file.run < superblock.served_run))
+    Ok(last.is_outdated)
 }
 
 /// Stores the protections of a run that has begun, and does not serve yet.
@@ -129,7 +129,7 @@ pub(crate) fn write(
         run: Superblock::open(disk).map_err(BootError::of)?.sequence,
         is_member,
         protections: config.protections(),
-        assumed: Protections::default(),
+        ..ProtectionsFile::default()
     };
     let text = toml::to_string(&file).map_err(BootError::of)?;
     let written = disk.write_whole(FILE, [HEADER, &text].concat().as_bytes());

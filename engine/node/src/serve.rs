@@ -219,8 +219,7 @@ fn identify(
 ) -> Result<ControlFlow<(), Option<Places>>, BootError> {
     let (mut disk, mut discovered) = (OsBootDisk::new(&config.data_dir, false), None);
     spares::restore(&mut disk)?;
-    protections_file::check(config)?;
-    config.follows_earlier_release = protections_file::is_outdated(config);
+    config.follows_earlier_release = protections_file::check(config)?;
     if !config.seeds.is_empty() {
         if config.origins.contains_key("node_id") {
             material.check_member(config).map_err(BootError)?;

@@ -26,9 +26,26 @@ pub struct FetchBatches<'a> {
 }
 
 impl FetchBatches<'_> {
+    /// Encodes a request that waits for records, as a consumer's does.
     pub(super) fn request(
         &self,
         isolation: Isolation,
+        version: i16,
+        out: &mut Vec<u8>,
+    ) -> Result<(), EncodeError> {
+        let base = FetchRequest {
+            max_wait_ms: ConsumerSettings::default().max_wait_ms,
+            min_bytes: 1,
+            isolation_level: isolation as i8,
+            ..Default::default()
+        };
+        self.encode_into(base, version, out)
+    }
+
+    /// Encodes `base` with this partition and limit.
+    pub(super) fn encode_into(
+        &self,
+        base: FetchRequest<'_>,
         version: i16,
         out: &mut Vec<u8>,
     ) -> Result<(), EncodeError> {
@@ -44,12 +61,9 @@ impl FetchBatches<'_> {
             ..Default::default()
         }];
         FetchRequest {
-            max_wait_ms: ConsumerSettings::default().max_wait_ms,
-            min_bytes: 1,
-            isolation_level: isolation as i8,
             max_bytes: self.bytes_max,
             topics: Array::from(&topics),
-            ..Default::default()
+            ..base
         }
         .encode(version, out)
     }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use highwater_wire::describe_log_dirs::{DescribeLogDirsPartition, DescribeLogDirsResponse};
-use highwater_wire::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use highwater_wire::{ApiKey, Array, EncodeError};
+use highwater_wire::fetch::FetchRequest;
+use highwater_wire::{ApiKey, EncodeError};
 
 use super::{AnswerError, Call, DescribeDisks, FetchBatches};
 use crate::group::TopicPartition;
@@ -107,25 +107,12 @@ impl Call for FetchReplica<'_> {
 
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         let FetchReplica(wanted, isolation) = self;
-        let partitions = [FetchPartition {
-            partition: wanted.partition,
-            fetch_offset: wanted.offset,
-            partition_max_bytes: wanted.bytes_max,
-            ..Default::default()
-        }];
-        let topics = [FetchTopic {
-            topic: wanted.topic,
-            partitions: Array::from(&partitions),
-            ..Default::default()
-        }];
-        FetchRequest {
+        let base = FetchRequest {
             isolation_level: *isolation as i8,
-            max_bytes: wanted.bytes_max,
-            topics: Array::from(&topics),
             rack_id: NO_RACK,
             ..Default::default()
-        }
-        .encode(version, out)
+        };
+        wanted.encode_into(base, version, out)
     }
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<Self::Answer, AnswerError> {

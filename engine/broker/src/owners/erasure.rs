@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::{CoreId, ErrorCode, TopicId};
+use highwater_meta::image::tiers::Retired;
 use highwater_wire::erase_copies::{self, EraseCopiesResponse, PurgedTopic};
 use highwater_wire::{ApiKey, Array};
 use serde_json::json;
@@ -151,7 +152,8 @@ fn respond(cx: &mut Context<'_>, pending: Pending) {
     };
     match &order.subject {
         Subject::Topic { id, .. } => {
-            response.uses_bucket = tiers.live.contains_key(id) || has_retired_objects(cx.core, *id);
+            response.uses_bucket =
+                tiers.live.contains_key(id) || retired_objects(cx.core, *id).next().is_some();
             response.purged_ms = tiers.archive.orders(*id).purged_ms;
         }
         Subject::Deleted(ids) => {
@@ -165,10 +167,15 @@ fn respond(cx: &mut Context<'_>, pending: Pending) {
         }
     }
 
-    // The client asks for confirmation by the copies that were set aside, so those come first.
-    findings
-        .copies
-        .sort_by_key(|copy| (!copy.may_be_last, copy.place != Place::SetAside));
+    // The client asks for confirmation by the copies that were set aside, so those come first. It does not
+    // wait for shared files, so those come last.
+    findings.copies.sort_by_key(|copy| {
+        (
+            !copy.may_be_last,
+            copy.place != Place::SetAside,
+            copy.place == Place::SharedFile,
+        )
+    });
     findings.copies.truncate(COPIES_MAX);
     let deleted_topics = findings.deleted_topics.into_iter();
     let deleted_topics: Vec<_> = deleted_topics
@@ -180,13 +187,14 @@ fn respond(cx: &mut Context<'_>, pending: Pending) {
     });
 }
 
-/// Whether the bucket has objects of a topic from before its tiered storage was turned off.
-pub(crate) fn has_retired_objects(core: &Core, topic: TopicId) -> bool {
-    let retired = &core.image.tiers.retired;
-    retired
-        .range((topic, 0)..=(topic, u32::MAX))
-        .next()
-        .is_some()
+/// What the bucket has of a topic from before its tiered storage was turned off.
+pub(crate) fn retired_objects(core: &Core, topic: TopicId) -> impl Iterator<Item = &Retired> {
+    let own = core
+        .image
+        .tiers
+        .retired
+        .range((topic, 0)..=(topic, u32::MAX));
+    own.map(|(_, retired)| retired)
 }
 
 pub(crate) fn encode(

@@ -303,12 +303,11 @@ impl Replicas {
             // A member that copies its metadata log does not know the retention yet.
             if cx.core.is_joining() {
                 removals.postpone(now);
-            }
-            while !cx.core.is_joining()
-                && let Some(entry) = removals.pop_due(now)
-            {
-                tracing::info!(%entry, "removing data of a deleted topic from quarantine");
-                cx.core.store.discard(entry.path(), cx.out.disk());
+            } else {
+                while let Some(entry) = removals.pop_due(now) {
+                    tracing::info!(%entry, "removing data of a deleted topic from quarantine");
+                    cx.core.store.discard(entry.path(), cx.out.disk());
+                }
             }
         }
         self.evict_moved_copies(cx);

@@ -49,7 +49,7 @@ impl NodeConfig {
     pub fn has_logins(&self) -> bool {
         self.ops_login == OpsLogin::Required
             || !self.ops_sso_client_id.is_empty()
-            || self.listeners().any(|(_, listener)| !listener.is_open())
+            || self.needs_credentials()
     }
 
     /// Whether this node's own settings close its endpoint. Those of the cluster may close it too.

@@ -27,12 +27,11 @@ fn unclean_topics(disk: &OsBootDisk) -> Option<BTreeSet<TopicId>> {
     }
 
     let image = &stored.image;
-    let unclean = image.topics_by_name().filter(|topic| {
-        (0..topic.partitions)
-            .filter_map(|index| image.cluster.partition(topic.partition(index)))
-            .any(|assignment| assignment.unclean_epoch.is_some())
-    });
-    Some(unclean.map(|topic| topic.id).collect())
+    let ids = image.topics_by_name().map(|topic| topic.id);
+    Some(
+        ids.filter(|id| image.cluster.had_unclean_election_in(*id))
+            .collect(),
+    )
 }
 
 impl MovedCopies {

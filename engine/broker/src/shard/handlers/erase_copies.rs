@@ -8,7 +8,7 @@ mod earlier;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use highwater_base::{ErrorCode, Offset, PartitionIndex, Timestamp, TopicId};
+use highwater_base::{ErrorCode, Offset, Timestamp, TopicId};
 use highwater_meta::Topic;
 use highwater_meta::config::topic::keys;
 use highwater_meta::controller::floor::violation;
@@ -21,7 +21,7 @@ use super::{Context, Handled, Owners, check_entries};
 use crate::base::erasure::{Extent, FoundCopy, Order, Place, Subject};
 use crate::base::request::Arrived;
 use crate::core::Core;
-use crate::owners::erasure::{encode, has_retired_objects, reject};
+use crate::owners::erasure::{encode, reject, retired_objects};
 use crate::owners::metadata::screening::check_operator;
 
 /// The partitions whose objects one request lists.
@@ -100,17 +100,11 @@ fn subject_of(core: &Core, topic: &Topic, request: &EraseCopiesRequest<'_>) -> S
         Some((u32::try_from(row.partition_index).ok()?, extent))
     });
 
-    let cluster = &core.image.cluster;
-    let had_unclean_election = cluster.had_unclean_election()
-        && cluster
-            .partitions_from((topic.id, PartitionIndex(0)))
-            .take_while(|((id, _), _)| *id == topic.id)
-            .any(|(_, assignment)| assignment.unclean_epoch.is_some());
     Subject::Topic {
         name: Arc::clone(&topic.name),
         id: topic.id,
         extents: extents.collect(),
-        had_unclean_election,
+        had_unclean_election: core.image.cluster.had_unclean_election_in(topic.id),
     }
 }
 
@@ -126,12 +120,10 @@ fn deleted_topics(core: &Core, request: &EraseCopiesRequest<'_>) -> BTreeSet<Top
 /// What the metadata alone says that the bucket has left of a topic.
 fn obstacles(core: &Core, topic: &Topic, now_ms: Timestamp) -> Vec<FoundCopy> {
     let mut copies = Vec::new();
-    if has_retired_objects(core, topic.id) {
+    if retired_objects(core, topic.id).next().is_some() {
         let detail = "the objects from before tiered storage was turned off are not deleted yet";
-        let retired = &core.image.tiers.retired;
-        let mut own = retired.range((topic.id, 0)..=(topic.id, u32::MAX));
         copies.push(FoundCopy {
-            may_be_last: own.any(|(_, it)| !it.is_due(now_ms)),
+            may_be_last: retired_objects(core, topic.id).any(|it| !it.is_due(now_ms)),
             ..FoundCopy::new(Place::Bucket, None, detail)
         });
     }
