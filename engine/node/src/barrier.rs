@@ -56,11 +56,13 @@ pub fn choose(probe: &DiskProbe) -> BarrierChoice {
     }
 }
 
-/// Whether a durable write has no cache to flush. Only speed depends on it.
+/// Whether a durable write has no cache to flush. Only speed depends on it. An md array always reports a
+/// cache, so the drives below a stacked device decide.
 #[must_use]
 pub fn is_uncached(probe: &DiskProbe) -> bool {
+    let device = &probe.device;
     probe.buffered.is_none()
-        && probe.device.write_cache == WriteCache::WriteThrough
+        && (device.write_cache == WriteCache::WriteThrough || !device.parts.is_empty())
         && through(probe).is_ok()
 }
 
@@ -158,6 +160,22 @@ pub(crate) mod tests {
                 ..good
             };
             assert_eq!(choose(&never_flushed).barrier, Barrier::PerWrite);
+        }
+    }
+
+    #[test]
+    fn the_members_of_an_array_decide_whether_it_has_a_cache() {
+        use WriteCache::{Unknown, WriteBack, WriteThrough};
+        let mut array = probe(WriteBack, Some(true));
+        assert!(!is_uncached(&array));
+        for (second, expected) in [(WriteThrough, true), (WriteBack, false), (Unknown, false)] {
+            array.device.parts = vec![("sda".into(), WriteThrough), ("sdb".into(), second)];
+            assert_eq!(is_uncached(&array), expected, "{second:?}");
+            assert_eq!(
+                choose(&array).barrier,
+                Barrier::PerWrite,
+                "the array still gets its flushes"
+            );
         }
     }
 

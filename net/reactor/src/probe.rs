@@ -5,6 +5,7 @@
 mod device;
 mod directories;
 mod filesystem;
+mod flushes;
 mod mount;
 mod statx;
 
@@ -114,7 +115,8 @@ pub fn probe_disk(path: &Path) -> Result<DiskProbe, ProbeError> {
         moves: filesystem::why_moves(&kernel, mount, &device, &path)
             .or(findings.elsewhere.map(elsewhere)),
         never_flushed: filesystem::why_never_flushed(&kernel, mount, &device)
-            .or_else(|| device.why_flushes_are_dropped()),
+            .or_else(|| device.why_flushes_are_dropped())
+            .or_else(|| flushes::why_none_arrive(kernel.sys, &device, &path)),
         logs_file_times: mount.is_none_or(|it| filesystem::logs_file_times(&kernel, it, &device)),
         device,
     })

@@ -106,9 +106,14 @@ fn directories_in(parent: &Path) -> Vec<PathBuf> {
     paths.filter(|path| path.is_dir()).collect()
 }
 
+/// The file that this process uses to test a directory.
+pub(super) fn probe_file(directory: &Path) -> PathBuf {
+    directory.join(format!("{DIRECT_IO_PROBE_PREFIX}{}", std::process::id()))
+}
+
 /// Writes a block to a file of the directory with O_DIRECT and finds out where it went.
 fn try_direct(directory: &Path, findings: &mut Findings) {
-    let path = directory.join(format!("{DIRECT_IO_PROBE_PREFIX}{}", std::process::id()));
+    let path = probe_file(directory);
     let attempt = || -> io::Result<Option<String>> {
         let file = OpenOptions::new()
             .write(true)

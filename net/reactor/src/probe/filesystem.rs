@@ -119,6 +119,22 @@ pub(super) fn why_never_flushed(
              /etc/fstab)"
         ));
     }
+
+    // The table of mounts leaves out the options in ext4's superblock. The test of flushes may miss them on a
+    // drive that other filesystems keep busy.
+    let all_options = kernel
+        .proc
+        .join("fs/ext4")
+        .join(&device.name)
+        .join("options");
+    if fs::read_to_string(all_options).is_ok_and(|text| text.lines().any(|it| it == "nobarrier")) {
+        return Some(format!(
+            "{point} has nobarrier in its superblock: the filesystem never flushes the device's cache; run \
+             `tune2fs -o ^nobarrier -E mount_opts= /dev/{}`, and mount it again",
+            device.name
+        ));
+    }
+
     let is_ext = matches!(mount.filesystem.as_str(), "ext2" | "ext3" | "ext4");
     if is_ext
         && kernel.release() < FLUSHES_WITHOUT_JOURNAL
@@ -272,6 +288,9 @@ mod tests {
         assert_eq!(why(&new, &plain, "sdc1"), None);
         let why_not = why(&old, &plain, "sdc1").expect("a reason");
         assert!(why_not.contains("has_journal"), "{why_not}");
+        new.put("fs/ext4/sdb1/options", "rw\nnobarrier\n");
+        let why_not = why(&new, &plain, "sdb1").expect("a reason");
+        assert!(why_not.contains("superblock"), "{why_not}");
         for option in ["nobarrier", "barrier=0"] {
             let why_not = why(&new, &mount("xfs", (8, 1), &["rw", option]), "sda1");
             let why_not = why_not.expect("a reason");
