@@ -7,6 +7,7 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock};
 
@@ -19,6 +20,8 @@ const VOLUME_SHARES: u64 = 20;
 const STEP_BYTES: u64 = 1 << 20;
 /// Room for directories and the filesystem's own blocks.
 const SLACK_BYTES: u64 = 64 << 10;
+/// The unit in which the kernel counts a file's blocks.
+const SECTOR_BYTES: u64 = 512;
 
 /// See the module.
 #[derive(Debug)]
@@ -106,6 +109,14 @@ impl Reserve {
             .bytes_max
             .min(volume_space(&self.directory)?.total_bytes / VOLUME_SHARES);
         let file = self.open(true)?;
+
+        // A sparse copy has the length without the blocks, so shortening it would free nothing.
+        let found = file.metadata()?;
+        if found.blocks() * SECTOR_BYTES < found.len() {
+            file.set_len(0)?;
+            file.sync_all()?;
+        }
+
         for from in (file.metadata()?.len()..wanted).step_by(STEP_BYTES as usize) {
             let len = STEP_BYTES.min(wanted - from);
             // SAFETY: no memory is involved.
@@ -134,6 +145,20 @@ impl Reserve {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sparse_reserve_gets_its_blocks() {
+        const BYTES: u64 = 4 << 20;
+        let directory =
+            std::env::temp_dir().join(format!("highwater-sparse-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).unwrap();
+        let file = File::create(directory.join(NAME)).unwrap();
+        file.set_len(BYTES).unwrap();
+
+        Reserve::new(&directory, BYTES).refill().unwrap();
+        assert!(file.metadata().unwrap().blocks() * SECTOR_BYTES >= BYTES);
+        std::fs::remove_dir_all(&directory).unwrap();
+    }
 
     #[test]
     fn essential_operations_draw_on_the_reserve_and_others_refill_it_first() {
