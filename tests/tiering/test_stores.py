@@ -8,12 +8,13 @@ import pytest
 
 from kit import bucket, commands, kafka, stores
 from kit.checks import running
-from kit.mock_store import mock_store
+from kit.mock_store import Request, mock_store
 from kit.procedures import command
 from kit.records import record_batch
 from kit.waiting import until
 from security.setup import SETTINGS
 from suite import needs
+from tiering.test_archive_procedures import wait_for_problem
 from tiering.tiered_topics import LINES, TIERED, fill, read, tier, wait_for
 
 # Beyond a chain's first signpost.
@@ -124,3 +125,25 @@ def test_an_upload_without_its_body_leaves_no_empty_head(args, path):
         with running(args, sets=[*store.settings(), *SETTINGS]) as broker:
             upload_large_object(broker)
         assert store.proxy.cut_upload is None
+
+
+@pytest.mark.middle
+@pytest.mark.needs(*needs.MOCK_STORE)
+def test_a_rejection_before_the_body_shows_its_reason(args, path, monkeypatch):
+    def reject(request):
+        body = b"<Error><Code>EntityTooLarge</Code></Error>"
+        request.send_response_only(400)
+        request.send_header("Content-Length", str(len(body)))
+        request.send_header("Connection", "close")
+        request.end_headers()
+        request.wfile.write(body)
+        return False
+
+    monkeypatch.setattr(Request, "handle_expect_100", reject)
+    with mock_store(path) as store:
+        sets = [*store.settings(), *SETTINGS, "tier_upload_interval_ms=200"]
+        with running(args, path / "data", sets=sets) as broker, broker.connect() as link:
+            command(broker, "topic", "create", "jobs", *TIERED)
+            assert kafka.produce(link, "jobs", record_batch([b"x" * 900_000]))[0] == 0
+            wait_for_problem(broker, "EntityTooLarge", "jobs")
+            assert store.received_bytes < 900_000
