@@ -3,6 +3,7 @@
 import contextlib
 import json
 import shutil
+import time
 from argparse import Namespace
 from collections.abc import Iterator
 from pathlib import Path
@@ -352,3 +353,17 @@ def test_only_a_super_user_attaches_claims_and_purges(args: Namespace, path: Pat
         site.admin("config", "set", "jobs", "retention.floor.ms=1d")
         for verb in ("purge", "accept-loss"):
             until(lambda verb=verb: "floor" in site.admin("tier", verb, "jobs", "-y", code=1), verb)
+
+
+def test_a_fast_clock_keeps_no_uploaded_record_on_the_disk(args: Namespace, path: Path) -> None:
+    hour_ms = 3_600_000
+    with running(args, path / "data", sets=settings(path)) as broker, broker.connect() as link:
+        command(broker, "topic", "create", "jobs", "--config=remote.storage.enable=true",
+                "--config=local.retention.ms=1000", "--config=retention.ms=2000")
+        batch = record_batch([b"early"], timestamp=now_ms() + hour_ms // 2)
+        assert kafka.produce(link, "jobs", batch) == (0, 0)
+        wait_for(broker, "local_start", 1)
+
+        # The bucket has the only copy now, and goes by the record's own time.
+        time.sleep(2)
+        assert read(broker) == ["early"]

@@ -37,6 +37,43 @@ pub struct Retention {
     pub floor_ms: i64,
 }
 
+/// The time from which the age of a segment counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Age {
+    /// The timestamp of its youngest record, as in Kafka.
+    ByRecords,
+    /// The same, but no later than its last append. It is for copies, whose removal loses no record.
+    ByRecordsOrAppend,
+}
+
+impl Age {
+    fn since_ms(self, segment: &Segment) -> i64 {
+        match self {
+            Age::ByRecords => segment.youngest_ms(),
+            Age::ByRecordsOrAppend => segment.youngest_ms().min(segment.last_append_ms),
+        }
+    }
+}
+
+/// What decides about the segments of a log.
+#[derive(Clone, Copy, Debug)]
+struct Limits {
+    retention: Retention,
+    age: Age,
+    /// Segments that end after this offset stay.
+    upto: Offset,
+}
+
+impl Limits {
+    fn of(retention: Retention) -> Limits {
+        Limits {
+            retention,
+            age: Age::ByRecords,
+            upto: Offset(i64::MAX),
+        }
+    }
+}
+
 impl Retention {
     /// Records before this time have expired.
     #[must_use]
@@ -204,22 +241,42 @@ impl Store {
         let state = &self.logs[log];
         let start = state
             .decides_retention
-            .then(|| self.retention_start(now, log, (state.config.retention(), Offset(i64::MAX))));
+            .then(|| self.retention_start(now, log, Limits::of(state.config.retention())));
         if let Some(start) = start.flatten() {
             self.expire_below(log, start);
         }
     }
 
-    /// Where `retention` would start the log, if it removes any segment that ends by `upto`.
+    /// Where `retention` would start the log, if it removes any segment.
     #[must_use]
-    pub fn expired_end(
+    pub fn expired_end(&self, now: Now, log: LogId, retention: Retention) -> Option<Offset> {
+        self.later_start(now, log, Limits::of(retention))
+    }
+
+    /// The same for the segments that end by `upto`, whose records have a copy elsewhere. One record from a
+    /// fast clock does not keep those.
+    #[must_use]
+    pub fn expired_end_of_copies(
         &self,
         now: Now,
         log: LogId,
         retention: Retention,
         upto: Offset,
     ) -> Option<Offset> {
-        self.retention_start(now, log, (retention, upto))
+        let age = Age::ByRecordsOrAppend;
+        self.later_start(
+            now,
+            log,
+            Limits {
+                retention,
+                age,
+                upto,
+            },
+        )
+    }
+
+    fn later_start(&self, now: Now, log: LogId, limits: Limits) -> Option<Offset> {
+        self.retention_start(now, log, limits)
             .filter(|it| *it > self.log_start(log) && self.logs[log].truncation.is_none())
     }
 
@@ -246,7 +303,7 @@ impl Store {
     }
 
     /// Retention takes the generation first. Live segments below the base say nothing about it.
-    fn retention_start(&self, now: Now, log: LogId, limits: (Retention, Offset)) -> Option<Offset> {
+    fn retention_start(&self, now: Now, log: LogId, limits: Limits) -> Option<Offset> {
         let live = &self.logs[log];
         let Some(sealed) = self.sealed_log(log).filter(|_| !mutant("K12")) else {
             return live.retention_start(now, limits, 0);
@@ -389,7 +446,11 @@ impl Log {
     fn retention_start(
         &self,
         now: Now,
-        (retention, upto): (Retention, Offset),
+        Limits {
+            retention,
+            age,
+            upto,
+        }: Limits,
         later_bytes: u64,
     ) -> Option<Offset> {
         let mut start = None;
@@ -404,7 +465,7 @@ impl Log {
                 && segment.next_offset <= self.ends.start()
                 && self.only_copy_at_start() != Some(segment.base_offset);
             let too_large = retention.bytes >= 0 && kept_bytes - bytes >= retention.bytes as u64;
-            let is_old = (below || segment.youngest_ms() < retention.oldest_ms(now))
+            let is_old = (below || age.since_ms(segment) < retention.oldest_ms(now))
                 && !self.awaits_repair_of(segment);
             let is_protected = retention.floor_ms > 0
                 && (segment.youngest_ms() >= retention.kept_from_ms(now)

@@ -195,9 +195,7 @@ pub fn start_under(
     retention: Retention,
     now: Now,
 ) -> Result<Offset, ErrorCode> {
-    let local = core
-        .store
-        .expired_end(now, log, retention, Offset(i64::MAX));
+    let local = core.store.expired_end(now, log, retention);
     if !core.tiers.serves(log) {
         return Ok(local.unwrap_or(core.store.log_start(log)));
     }

@@ -297,7 +297,7 @@ impl Leader {
             .filter(|it| it.to <= safe_end.0 && !cx.store.awaits_repair(log));
         cx.store
             .follow_log_start(log, hole.map_or(start, |it| Offset(it.to)));
-        if let Some(start) = cx.store.expired_end(cx.now, log, local, safe_end) {
+        if let Some(start) = cx.store.expired_end_of_copies(cx.now, log, local, safe_end) {
             cx.store.expire_below(log, start);
         }
 
@@ -312,7 +312,7 @@ impl Leader {
         if may_have_since(total.oldest_ms(cx.now)) {
             total.ms = -1;
         }
-        if let Some(start) = cx.store.expired_end(cx.now, log, total, Offset(i64::MAX))
+        if let Some(start) = cx.store.expired_end(cx.now, log, total)
             && start.0 > self.safe_end.max(self.settings.first_kept)
         {
             // Records pass through a working bucket, where a mistaken retention can be undone.

@@ -105,7 +105,7 @@ fn cut_at_any_age(
         ..tightening.retention
     };
     if tightening.leaves_bucket {
-        let local = core.store.expired_end(now, log, by_size, Offset(i64::MAX));
+        let local = core.store.expired_end(now, log, by_size);
         return Ok(local.unwrap_or(core.store.log_start(log)));
     }
     reader::start_under(core, log, by_size, now)
