@@ -10,9 +10,9 @@
 //!
 //! This file has the names, the note that is kept with an entry, and core 0's list of what is to be
 //! removed when. A start moves what it finds (`boot::set_aside`), the deletion of a
-//! topic moves its partitions, each on its own core. `moved` deletes copies early when space is short.
+//! topic moves its partitions, each on its own core. `eviction` deletes entries early when space is short.
 
-mod moved;
+mod eviction;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -247,7 +247,7 @@ pub struct Removals {
     due: BTreeSet<Entry>,
     look_at_ns: Option<u64>,
     /// An entry that is deleted early stays in `due`, for files that a slow core adds afterwards.
-    pub(crate) moved: moved::MovedCopies,
+    pub(crate) eviction: eviction::Eviction,
 }
 
 impl Removals {
@@ -258,7 +258,7 @@ impl Removals {
             retention,
             due: BTreeSet::new(),
             look_at_ns: None,
-            moved: moved::MovedCopies::default(),
+            eviction: eviction::Eviction::default(),
         }
     }
 
@@ -273,9 +273,7 @@ impl Removals {
         match entry.reason {
             Reason::Deleted | Reason::Moved if self.due.len() < REMOVALS_MAX => {
                 self.due.insert(entry);
-                if entry.reason == Reason::Moved {
-                    self.moved.add(now, entry);
-                }
+                self.eviction.add(now, entry);
                 self.plan(now);
             }
             Reason::Deleted
@@ -296,7 +294,7 @@ impl Removals {
             return None;
         }
         self.due.pop_first();
-        self.moved.forget(entry);
+        self.eviction.forget(entry);
         self.plan(now);
         Some(entry)
     }

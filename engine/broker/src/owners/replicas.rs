@@ -25,6 +25,7 @@ use crate::base::log_facts::Tenant;
 use crate::base::partition_table::{Owner, PartitionTable};
 use crate::base::quarantine::{DeleteRetention, Entry, MS_PER_HOUR, Note, Reason, Removals};
 use crate::core::INITIAL_EPOCH;
+use crate::owners::balancing::loads::own_disk;
 use crate::owners::metadata::Applied;
 use crate::owners::scrubbing::request_scrub;
 use crate::owners::tiering;
@@ -289,7 +290,40 @@ impl Replicas {
             .values()
             .map(|it| it.0)
             .chain(removal_ns)
+            .chain(
+                self.removals
+                    .as_ref()
+                    .and_then(|it| it.eviction.deadline_ns()),
+            )
             .min()
+    }
+
+    /// On core 0: deletes entries from quarantine while disk space is short.
+    fn evict(&mut self, cx: &mut Context<'_>) {
+        let eviction = self.removals.as_mut().map(|it| &mut it.eviction);
+        let Some(eviction) =
+            eviction.filter(|it| it.deadline_ns().is_some_and(|ns| cx.now.reached(ns)))
+        else {
+            return;
+        };
+        // Until this process has joined, its metadata may lack an unclean election.
+        let Some(disk) = own_disk(cx.core).filter(|it| it.is_full() || !cx.core.is_joining())
+        else {
+            return eviction.postpone(cx.now);
+        };
+
+        let cluster = &cx.core.image.cluster;
+        for entry in eviction.evict(cx.now, disk, |topic| cluster.had_unclean_election_in(topic)) {
+            let free_bytes = disk.free_bytes;
+            if entry.reason == Reason::Deleted {
+                tracing::warn!(%entry, free_bytes,
+                    "the disk is full; removing a deleted topic from quarantine, which ends its undo");
+            } else {
+                tracing::info!(%entry, free_bytes,
+                    "disk space is short; deleting the copy of a moved replica from quarantine");
+            }
+            cx.core.store.discard(entry.path(), cx.out.disk());
+        }
     }
 
     /// Removes expired data from quarantine, and retries postponed reassignments.
@@ -310,7 +344,7 @@ impl Replicas {
                 }
             }
         }
-        self.evict_moved_copies(cx);
+        self.evict(cx);
         if !self.unknown_topics.is_empty() && !cx.core.is_joining() {
             self.quarantine_unknown_topics(cx);
         }

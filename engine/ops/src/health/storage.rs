@@ -24,10 +24,19 @@ pub(super) const RULES: &[Rule] = &[
         Warning,
         "Producers are rejected when it is full. Enlarge it, shorten a retention or add a node.",
         |it| {
-            when(
-                it.now.cores.first()?.is_disk_filling,
-                "Its disk is nearly full.",
-            )
+            let deleted = it
+                .now
+                .quarantine
+                .iter()
+                .find(|kept| kept.reason == "deleted");
+            let cause = match deleted.map_or(0, |kept| kept.bytes.div_ceil(1 << 20)) {
+                0 => "Its disk is nearly full.".to_owned(),
+                mib => format!(
+                    "Its disk is nearly full. Deleted topics take {mib} MiB in quarantine, until the disk \
+                     is full."
+                ),
+            };
+            when(it.now.cores.first()?.is_disk_filling, cause)
         },
     ),
     rule(

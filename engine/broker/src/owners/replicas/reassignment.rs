@@ -5,7 +5,7 @@
 
 use highwater_balancer::Disk;
 use highwater_base::mutants::mutant;
-use highwater_base::{Offset, PartitionIndex, Timestamp};
+use highwater_base::{Offset, Timestamp};
 use highwater_consensus::Partition;
 use highwater_membership::{Change, Record};
 use highwater_meta::Topic;
@@ -138,32 +138,6 @@ impl Replicas {
         let is_redundant = assignment.is_some_and(|it| it.unclean_epoch.is_none());
         let gives_way = is_redundant && own_disk(cx.core).is_some_and(Disk::is_short);
         remove(cx, topic, partition, quarantine.filter(|_| !gives_way));
-    }
-
-    /// On core 0: deletes copies of moved replicas from quarantine while disk space is short.
-    #[inline]
-    pub(super) fn evict_moved_copies(&mut self, cx: &mut Context<'_>) {
-        let Some(removals) = self.removals.as_mut().filter(|it| it.moved.is_due(cx.now)) else {
-            return;
-        };
-        // Until this process has joined, its metadata may lack an unclean election.
-        let Some(disk) = own_disk(cx.core).filter(|it| it.is_full() || !cx.core.is_joining())
-        else {
-            return;
-        };
-        let cluster = &cx.core.image.cluster;
-        let had_unclean_election = |topic| {
-            cluster.had_unclean_election()
-                && cluster
-                    .partitions_from((topic, PartitionIndex(0)))
-                    .take_while(|((id, _), _)| *id == topic)
-                    .any(|(_, assignment)| assignment.unclean_epoch.is_some())
-        };
-        for entry in removals.moved.evict(cx.now, disk, had_unclean_election) {
-            tracing::info!(%entry, free_bytes = disk.free_bytes,
-                "disk space is short; deleting the copy of a moved replica from quarantine");
-            cx.core.store.discard(entry.path(), cx.out.disk());
-        }
     }
 }
 

@@ -1,7 +1,12 @@
-//! Deletes the copies of moved replicas, and of cancelled moves, early when disk space is short.
+//! Deletes entries of the quarantine early when disk space is short. Each kind goes oldest first.
 //!
-//! Other nodes have their records, except after an unclean election: a copy may then be the last one of the
-//! lost records. Copies of such topics are deleted last, and only from a full disk.
+//! | kind | goes when |
+//! |---|---|
+//! | copies of moved replicas and of cancelled moves, whose records other nodes have | space is short |
+//! | deleted topics | the disk is full or about to be, and none of the above is left |
+//! | such copies after an unclean election, which may have the last of the lost records | the same |
+//!
+//! Data that nobody has deleted or moved stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +14,7 @@ use highwater_balancer::Disk;
 use highwater_base::mutants::mutant;
 use highwater_base::{Now, TopicId};
 
-use super::Entry;
+use super::{Entry, Reason};
 
 /// The time between two rounds, in which the node measures its free space again.
 const ROUND_MS: u64 = 1_000;
@@ -18,30 +23,50 @@ const SETTLE_MS: u64 = 5_000;
 /// Each round of a shortage deletes twice as many entries as the one before, up to this number.
 const ROUND_ENTRIES_MAX: usize = 64;
 
-/// The entries with the reason `moved`, oldest first. `Removals` limits their number.
+/// The entries that may go early, oldest first. `Removals` limits their number.
 #[derive(Debug, Default)]
-pub(crate) struct MovedCopies {
+pub(crate) struct Eviction {
     /// Each with the time from which it may be deleted.
-    entries: BTreeMap<Entry, u64>,
-    /// Entries that were skipped because of an unclean election.
+    moved: BTreeMap<Entry, u64>,
+    deleted: BTreeMap<Entry, u64>,
+    /// Moved copies that were skipped because of an unclean election.
     last_resort: BTreeSet<Entry>,
     round_at_ns: u64,
     round_entries: usize,
 }
 
-impl MovedCopies {
+/// Removes up to `limit` of the entries that have got all their files.
+fn take_settled(entries: &mut BTreeMap<Entry, u64>, now: Now, limit: usize) -> Vec<Entry> {
+    let settled = entries.extract_if(.., |_, at_ns| now.reached(*at_ns));
+    settled.take(limit).map(|(entry, _)| entry).collect()
+}
+
+impl Eviction {
+    /// `entry` has the reason `moved` or `deleted`.
     pub(super) fn add(&mut self, now: Now, entry: Entry) {
-        self.entries.insert(entry, now.plus_ms(SETTLE_MS));
+        let entries = if entry.reason == Reason::Moved {
+            &mut self.moved
+        } else {
+            &mut self.deleted
+        };
+        entries.insert(entry, now.plus_ms(SETTLE_MS));
     }
 
     pub(super) fn forget(&mut self, entry: Entry) {
-        self.entries.remove(&entry);
+        self.moved.remove(&entry);
+        self.deleted.remove(&entry);
         self.last_resort.remove(&entry);
     }
 
-    /// Whether a round is due. It needs no timer: a member of a cluster ticks ten times a second.
-    pub fn is_due(&self, now: Now) -> bool {
-        self.entries.len() + self.last_resort.len() > 0 && now.reached(self.round_at_ns)
+    /// When the next round is due.
+    pub fn deadline_ns(&self) -> Option<u64> {
+        (self.moved.len() + self.deleted.len() + self.last_resort.len() > 0)
+            .then_some(self.round_at_ns)
+    }
+
+    /// Skips a round.
+    pub fn postpone(&mut self, now: Now) {
+        self.round_at_ns = now.plus_ms(ROUND_MS);
     }
 
     /// Runs a round, and returns the entries to delete.
@@ -51,19 +76,21 @@ impl MovedCopies {
         disk: Disk,
         had_unclean_election: impl Fn(TopicId) -> bool,
     ) -> Vec<Entry> {
-        self.round_at_ns = now.plus_ms(ROUND_MS);
+        self.postpone(now);
         let limit = if disk.is_short() && !mutant("B70") {
             (2 * self.round_entries).clamp(1, ROUND_ENTRIES_MAX)
         } else {
             0
         };
-        let settled = self.entries.extract_if(.., |_, at_ns| now.reached(*at_ns));
-        let (skipped, mut evicted): (Vec<_>, Vec<_>) = settled
-            .take(limit)
-            .map(|(entry, _)| entry)
+        let (skipped, mut evicted): (Vec<_>, Vec<_>) = take_settled(&mut self.moved, now, limit)
+            .into_iter()
             .partition(|it| had_unclean_election(it.topic_id) && !mutant("B71"));
-        if disk.is_full() && evicted.is_empty() && self.entries.is_empty() {
-            evicted.extend(std::iter::from_fn(|| self.last_resort.pop_first()).take(limit));
+
+        if (disk.is_full() || mutant("B90")) && evicted.is_empty() && self.moved.is_empty() {
+            evicted = take_settled(&mut self.deleted, now, limit);
+            if evicted.is_empty() && self.deleted.is_empty() {
+                evicted.extend(std::iter::from_fn(|| self.last_resort.pop_first()).take(limit));
+            }
         }
         self.round_entries = skipped.len() + evicted.len();
         self.last_resort.extend(skipped);
@@ -74,7 +101,7 @@ impl MovedCopies {
 #[cfg(test)]
 mod tests {
     use super::super::tests::{at_ms, entry};
-    use super::super::{DeleteRetention, Reason, Removals};
+    use super::super::{DeleteRetention, Removals};
     use super::*;
 
     const CLEAN: u8 = 1;
@@ -88,13 +115,13 @@ mod tests {
             rejects_writes: false,
         };
         let evicted = removals
-            .moved
+            .eviction
             .evict(at_ms(1_000 * second), disk, |it| it.0[0] == UNCLEAN);
         evicted.iter().map(|it| it.since_ms).collect()
     }
 
     #[test]
-    fn only_moved_copies_give_way_and_the_oldest_first() {
+    fn moved_copies_give_way_first_and_the_oldest_first() {
         let mut removals = Removals::new(DeleteRetention::hours(24));
         for reason in [
             Reason::Deleted,
@@ -115,6 +142,24 @@ mod tests {
             "the shortage is over"
         );
         assert_eq!(round(&mut removals, 9, 0), [4]);
+    }
+
+    #[test]
+    fn deleted_topics_give_way_only_to_a_full_disk_and_other_data_never() {
+        let mut removals = Removals::new(DeleteRetention::hours(24));
+        let reasons = [
+            Reason::Unknown,
+            Reason::Corrupt,
+            Reason::Deleted,
+            Reason::Deleted,
+        ];
+        for (since_ms, reason) in (1..).zip(reasons) {
+            removals.add(at_ms(4), entry(since_ms, reason, CLEAN));
+        }
+        assert!(round(&mut removals, 6, 5).is_empty());
+        assert_eq!(round(&mut removals, 7, 4), [3]);
+        assert!(round(&mut removals, 8, 5).is_empty(), "that was enough");
+        assert_eq!(round(&mut removals, 9, 0), [4]);
         assert!(round(&mut removals, 10, 0).is_empty());
     }
 
@@ -123,8 +168,10 @@ mod tests {
         let mut removals = Removals::new(DeleteRetention::hours(24));
         removals.add(at_ms(1), entry(1, Reason::Moved, UNCLEAN));
         removals.add(at_ms(2), entry(2, Reason::Moved, CLEAN));
+        removals.add(at_ms(3), entry(3, Reason::Deleted, CLEAN));
         let while_short = Vec::from_iter((6..10).flat_map(|it| round(&mut removals, it, 5)));
         assert_eq!(while_short, [2]);
-        assert_eq!(round(&mut removals, 10, 4), [1]);
+        assert_eq!(round(&mut removals, 10, 4), [3]);
+        assert_eq!(round(&mut removals, 11, 4), [1]);
     }
 }
