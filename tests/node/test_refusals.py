@@ -10,13 +10,14 @@ import re
 import struct
 import subprocess
 import threading
+from pathlib import Path
 
 import pytest
 
 from kit import commands, machine, operations
 from kit.checks import running
 from kit.highwater import refused_start
-from kit.kafka import create_topic, create_topic_error, fetch, produce, produce_body
+from kit.kafka import create_topic, create_topic_error, delete_topic, fetch, produce, produce_body
 from kit.protocol import Api, Error
 from kit.records import record_batch, with_right_crc
 from kit.waiting import until
@@ -194,6 +195,46 @@ def test_a_full_disk_refuses_producers_serves_readers_and_recovers(args):
             lambda: "refuses" not in operations.get(broker, "/health"),
             "/health does not say any more that the disk is full", interval_s=0.2,
         )
+
+
+@pytest.mark.needs(needs.ROOT_ALREADY)
+def test_a_full_disk_gives_up_deleted_topics_and_no_others(args):
+    big = record_batch([b"x" * 1_000_000])
+    with (
+        small_disk() as mount,
+        running(args, mount / "data", sets=("tail_cache_mb=32",)) as broker,
+        broker.connect() as connection,
+    ):
+        def quarantined():
+            return [it.name for it in mount.glob("data/quarantine/*-deleted-*/*/")]
+
+        for topic in ("debug", "orders"):
+            create_topic(connection, topic)
+        assert produce(connection, "orders", big) == (0, 0)
+        fill(connection, "debug", big)
+        delete_topic(connection, "debug")
+        until(quarantined, "the topic is in quarantine")
+        status = (args.binary, "cluster", "status")
+        assert "MiB in quarantine" in commands.run(*status, address=broker.address).stdout
+
+        until(lambda: not quarantined(), "the deleted topic is removed")
+        until(lambda: produce(connection, "orders", big)[1] > 50, "producers go on")
+        assert fetch(connection, "orders", 0, 0)[3]
+
+
+def test_the_kernel_probes_an_idle_client_within_minutes(args):
+    keepalive_timer, ticks_per_s = "02", 100
+    with running(args) as broker, broker.connect() as connection:
+        create_topic(connection, "idle")
+        client_port = f":{connection.socket.getsockname()[1]:04X}"
+
+        def seconds_until_probe():
+            rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()]
+            (timer,) = (it[5] for it in rows if it[2].endswith(client_port) and it[3] == "01")
+            kind, ticks = timer.split(":")
+            return kind == keepalive_timer and int(ticks, 16) / ticks_per_s
+
+        assert until(seconds_until_probe, "the response is acknowledged") <= 120
 
 
 def refused(binary, data_dir, *wanted, **options):

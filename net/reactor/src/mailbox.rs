@@ -8,17 +8,25 @@
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering, fence};
+use std::time::Duration;
 
 use highwater_base::account::Party;
 use highwater_base::disk::DiskCompletion;
 use highwater_port::{ConnectionId, ConnectionInfo};
 use highwater_tls::Session;
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 
 use crate::class::Full;
 use crate::connection::Connection;
 use crate::pending_logins::PendingLogin;
 use crate::places::Place;
+
+/// Ends the connection of a host that is gone after five minutes. The first probe comes before common load
+/// balancers forget an idle connection.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_mins(2))
+    .with_interval(Duration::from_secs(30))
+    .with_retries(6);
 
 /// A connected socket on its way to the core that serves it.
 #[derive(Debug)]
@@ -40,7 +48,7 @@ impl Socket {
         // Small answers must not wait for the other end's acknowledgement.
         let _ = options.set_tcp_nodelay(true);
         // A machine that is gone never closes its connections.
-        let _ = options.set_keepalive(true);
+        let _ = options.set_tcp_keepalive(&KEEPALIVE);
         Socket {
             fd,
             tls: None,
