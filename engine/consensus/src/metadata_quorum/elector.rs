@@ -21,6 +21,9 @@ use crate::metadata_quorum::ballot::{Ballot, Choice, Timing, Vote};
 use crate::metadata_quorum::tally::{DoubtWait, Outcome, Response, Tally};
 use crate::metadata_quorum::voter_set::{QuorumState, SetVersion, VoterSet};
 
+/// A candidate's time doubles with each failed election, at most so often.
+const DOUBLINGS_MAX: u32 = 6;
+
 #[derive(Debug)]
 pub(crate) enum Stage {
     Follower,
@@ -71,6 +74,8 @@ pub struct Elector {
     /// When this node last did something about the leader that is missing.
     pub(crate) tried_at_ns: u64,
     timeout_ns: u64,
+    /// How often this node's candidacy has timed out since the last leader.
+    failed_elections: u32,
     prng: Prng,
 }
 
@@ -121,6 +126,7 @@ impl Elector {
             has_lost: false,
             tried_at_ns: now_ns,
             timeout_ns: 0,
+            failed_elections: 0,
             prng: Prng::new(seed),
         };
         // Who votes alone waits for nobody.
@@ -130,10 +136,18 @@ impl Elector {
         elector
     }
 
-    /// An election, its votes on their way to the disks included, has so much time.
+    /// Sets the time for an election. That includes the other voters' writes, which a slow drive may not
+    /// finish within the configured time.
     fn random_timeout(&mut self) {
-        let least_ns = self.timing.election_ns;
+        let least_ns = self.timing.election_ns << self.failed_elections;
         self.timeout_ns = least_ns + self.prng.below(least_ns / 2);
+    }
+
+    /// There is a leader, so the next election begins with the configured time again.
+    fn end_backoff(&mut self) {
+        if std::mem::take(&mut self.failed_elections) > 0 {
+            self.random_timeout();
+        }
     }
 
     /// Whether the tail of this node's log is in doubt from now on.
@@ -156,6 +170,8 @@ impl Elector {
             Stage::Leading {
                 heartbeat_at_ns, ..
             } => heartbeat_at_ns + self.timing.heartbeat_ns,
+            // Another attempt would only queue a later vote behind the one that the disk is writing.
+            _ if self.owes.is_some() && !mutant("P59") => u64::MAX,
             Stage::Follower | Stage::PreCandidate(_) | Stage::Candidate(_) => {
                 self.heard_at_ns.max(self.tried_at_ns) + self.timeout_ns
             }
@@ -207,6 +223,9 @@ impl Elector {
         }
         if !self.votes() {
             return;
+        }
+        if matches!(self.stage, Stage::Candidate(_)) && !mutant("P58") {
+            self.failed_elections = (self.failed_elections + 1).min(DOUBLINGS_MAX);
         }
         self.tried_at_ns = now_ns;
         self.random_timeout();
@@ -268,6 +287,8 @@ impl Elector {
             return;
         }
         self.owes = None;
+        // The time of this node's own write does not count against the election.
+        self.tried_at_ns = now_ns;
         let (term, in_doubt) = (vote.term, self.in_doubt);
         match vote.candidate {
             Some(candidate) if candidate != self.me => {
@@ -306,6 +327,7 @@ impl Elector {
             return self.give_vote(Epoch(self.vote.term.0 + 1), self.me, out);
         }
         self.doubt_wait.reset();
+        self.end_backoff();
         self.stage = Stage::Leading {
             heard: Vec::new(),
             since_ns: now_ns,
@@ -391,6 +413,7 @@ impl Elector {
             self.stage = Stage::Follower;
             (self.heard_at_ns, self.has_lost) = (now_ns, false);
             self.doubt_wait.reset();
+            self.end_backoff();
         }
     }
 
@@ -429,6 +452,8 @@ impl Elector {
             {
                 out.push(Choice::Send(from, Ballot::Abstains { term }));
             }
+            // Two slow voters would otherwise each end the other's election while they write their own votes.
+            Ballot::RequestPreVote { .. } if self.owes.is_some() && !mutant("P60") => {}
             Ballot::RequestPreVote {
                 term,
                 position: of,

@@ -1,5 +1,7 @@
 //! Single rounds of elections. Whole runs are in `tests/world`.
 
+use std::collections::VecDeque;
+
 use highwater_base::Offset;
 
 use super::*;
@@ -195,4 +197,121 @@ fn a_voter_votes_for_no_shorter_log() {
     let mut elector = elector(NodeId(1), &[1, 2, 3], Epoch(1));
     assert!(!votes_for(&mut elector, 1 << 40, NodeId(2), 8));
     assert!(votes_for(&mut elector, 2 << 40, NodeId(3), 9));
+}
+
+/// Runs elections of node 1 until it leads, and returns their number. Its own vote takes `own_ns` to become
+/// durable, and that of node 2 arrives `other_ns` later. Node 3 is dead.
+fn elections_until_led(elector: &mut Elector, own_ns: u64, other_ns: u64) -> u32 {
+    let (other, position, in_doubt) = (NodeId(2), Position::default(), false);
+    for attempt in 1..20 {
+        let (began_ns, mut out) = (elector.deadline_ns(), Vec::new());
+        elector.tick(began_ns, position, &mut out);
+        let term = Epoch(elector.term().0 + 1);
+        elector.receive(
+            began_ns,
+            other,
+            Ballot::PreVoted { term, in_doubt },
+            position,
+            &mut out,
+        );
+        let Some(Choice::Persist(state)) = out.pop() else {
+            panic!("it does not stand: {out:?}");
+        };
+
+        let durable_ns = began_ns + own_ns;
+        if elector.deadline_ns() <= durable_ns {
+            continue;
+        }
+        elector.persisted(durable_ns, &state, position, &mut out);
+        let voted_ns = durable_ns + other_ns;
+        if elector.deadline_ns() > voted_ns {
+            elector.receive(
+                voted_ns,
+                other,
+                Ballot::Voted { term, in_doubt },
+                position,
+                &mut out,
+            );
+            assert!(out.contains(&Choice::Lead(term)), "{out:?}");
+            return attempt;
+        }
+    }
+    panic!("nobody is elected");
+}
+
+#[test]
+fn a_slow_drive_of_the_candidate_costs_no_election() {
+    let mut elector = elector(NodeId(1), &[1, 2, 3], Epoch(1));
+    let own_ns = 10 * Timing::default().election_ns;
+    assert_eq!(elections_until_led(&mut elector, own_ns, 0), 1);
+}
+
+#[test]
+fn failed_elections_get_longer_until_there_is_a_leader() {
+    let election_ns = Timing::default().election_ns;
+    let mut elector = elector(NodeId(1), &[1, 2, 3], Epoch(1));
+    assert_eq!(elections_until_led(&mut elector, 0, 7 * election_ns), 4);
+
+    let (now_ns, later_term) = (1 << 40, Epoch(elector.term().0 + 1));
+    elector.hear(now_ns, later_term, &mut Vec::new());
+    assert!(elector.deadline_ns() < now_ns + 2 * election_ns);
+}
+
+/// When one of the nodes 1 and 2 leads, if each needs its `write_ns` for a vote. Node 3 is dead.
+fn time_of_election(write_ns: [u64; 2], seed: u64) -> Option<u64> {
+    let position = Position::default();
+    let mut electors = [1, 2].map(|node| elector(NodeId(node), &[1, 2, 3], Epoch(1)));
+    for (at, elector) in electors.iter_mut().enumerate() {
+        elector.prng = Prng::new(2 * seed + at as u64);
+        elector.random_timeout();
+    }
+    let mut writes: [VecDeque<(u64, QuorumState)>; 2] = Default::default();
+
+    let mut now_ns = 0;
+    while now_ns < 120_000_000_000 {
+        let due_ns = |at: usize| {
+            let written_ns = writes[at].front().map_or(u64::MAX, |it| it.0);
+            written_ns.min(electors[at].deadline_ns())
+        };
+        let first = usize::from(due_ns(1) < due_ns(0));
+        now_ns = now_ns.max(due_ns(first));
+        let mut out = Vec::new();
+        match writes[first].pop_front_if(|it| it.0 <= now_ns) {
+            Some((_, state)) => electors[first].persisted(now_ns, &state, position, &mut out),
+            None => electors[first].tick(now_ns, position, &mut out),
+        }
+
+        let mut choices: VecDeque<_> = out.drain(..).map(|choice| (first, choice)).collect();
+        while let Some((at, choice)) = choices.pop_front() {
+            match choice {
+                Choice::Lead(_) => return Some(now_ns),
+                Choice::Persist(state) => {
+                    let free_ns = writes[at].back().map_or(now_ns, |it| it.0);
+                    writes[at].push_back((free_ns + write_ns[at], state));
+                }
+                Choice::Send(to, ballot) if to != NodeId(3) => {
+                    let from = electors[at].me;
+                    electors[1 - at].receive(now_ns, from, ballot, position, &mut out);
+                    choices.extend(out.drain(..).map(|choice| (1 - at, choice)));
+                }
+                _ => {}
+            }
+        }
+    }
+    None
+}
+
+#[test]
+fn two_voters_elect_a_leader_within_twenty_of_their_slowest_writes() {
+    for slow_ns in [400_000_000, 1_200_000_000, 5_000_000_000] {
+        for write_ns in [[slow_ns, 0], [0, slow_ns], [slow_ns, slow_ns]] {
+            for seed in 0..50 {
+                let led_ns = time_of_election(write_ns, seed);
+                assert!(
+                    led_ns.is_some_and(|ns| ns < 20 * slow_ns),
+                    "{led_ns:?} for {write_ns:?}, seed {seed}"
+                );
+            }
+        }
+    }
 }
