@@ -146,15 +146,23 @@ type Handler = fn(&mut Context<'_>, &mut Owners, &Arrived<'_>) -> Handled;
 
 impl Owners {
     /// Requests the permitted entries of a client's change. `encode` gets a result for every entry.
+    /// `timeout_ms` is that of the request, if its API has one.
     fn request_change(
         &mut self,
         cx: &mut Context<'_>,
         arrived: &Arrived<'_>,
         encode: Encoder<ChangeOutcome>,
         change: Change,
+        timeout_ms: Option<i32>,
     ) {
         let changes = &mut self.metadata.changes;
-        changes.request(cx, arrived.hold(), Response::FromOutcome(encode), change);
+        changes.request(
+            cx,
+            arrived.hold(),
+            Response::FromOutcome(encode),
+            change,
+            timeout_ms,
+        );
     }
 }
 

@@ -403,6 +403,7 @@ impl Service for Shard {
         if let Some(node) = &mut owners.metadata.node {
             node.tick(&mut cx);
         }
+        owners.metadata.changes.expire(&mut cx);
         owners.replicas.tick(&mut cx);
         owners.bucket.tick(&mut cx);
         owners
@@ -435,6 +436,7 @@ impl Service for Shard {
                 .node
                 .as_ref()
                 .and_then(|it| it.deadline_ns()),
+            owners.metadata.changes.deadline_ns(),
             owners.metadata.changes.loads.deadline_ns(),
             owners.replicas.deadline_ns(),
             owners.routing.deadline_ns(),

@@ -45,10 +45,10 @@ pub(super) const RULES: &[Rule] = &[
         Critical,
         "Start the nodes that have their replicas.",
         |it| {
-            counted(
-                "Partitions without a reachable leader",
-                it.damage.replicas.without_leader,
-            )
+            // A node that lags in the metadata may not know the new leaders. The others judge.
+            let count = it.damage.replicas.without_leader;
+            counted("Partitions without a reachable leader", count)
+                .filter(|_| it.cluster.metadata_lag_records == 0)
         },
     ),
     rule(

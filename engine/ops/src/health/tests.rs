@@ -301,6 +301,18 @@ fn each_fault_shows_its_condition_and_then_clears() {
 }
 
 #[test]
+fn a_node_that_lags_in_the_metadata_does_not_judge_leaders() {
+    let mut figures = Figures::healthy();
+    figures.damage.replicas.without_leader = 1;
+    figures.cluster().metadata_lag_records = 1;
+    let found = figures.pass_minute(&mut History::default());
+    assert!(
+        found.iter().all(|it| it.name != names::UNAVAILABLE),
+        "{found:?}"
+    );
+}
+
+#[test]
 fn a_node_that_does_not_respond_is_a_fault_until_it_does() {
     let mut verdict = Verdict::default();
     verdict.add_silent(2, &Silent { core: 1 }.to_string());

@@ -1,13 +1,18 @@
 //! The changes of the metadata that this core has requested, until their outcomes arrive.
 
+use std::collections::BTreeSet;
+
 use highwater_base::mutants::mutant;
-use highwater_base::{ErrorCode, Offset};
+use highwater_base::{ErrorCode, Now, Offset};
 use highwater_meta::METADATA_LEADER;
-use highwater_meta::change::{Change, ChangeOutcome, Changed, Deletion, SecurityChange};
+use highwater_meta::change::{
+    Change, ChangeError, ChangeOutcome, Changed, Deletion, SecurityChange,
+};
 use highwater_meta::internal_topics::InternalTopic;
 use highwater_port::Outbox;
 use highwater_security::Nonces;
 
+use super::forwarding;
 use super::producer_ids::{ProducerIds, Responder};
 use super::shared_settings::Publication;
 use crate::base::message::Message;
@@ -23,6 +28,12 @@ use crate::parts::context::Context;
 use crate::parts::host::Event;
 
 const FIRST_USER_RETRY_MS: u64 = 1000;
+/// The time for a change whose request has no timeout, or one that is not positive.
+const TIMEOUT_MS_DEFAULT: u64 = 30_000;
+/// A change that finds no controller fails a second sooner, with a message that says so.
+const TIMEOUT_MS_MIN: u64 = forwarding::TIMEOUT_MS + 1000;
+const TIMED_OUT: &str = "the change was not confirmed within the request's timeout, and may still be applied; \
+     check before retrying, and see `highwater cluster status` for a stalled disk";
 
 /// How a client learns of the outcome of its change.
 #[derive(Clone, Copy, Debug)]
@@ -35,14 +46,51 @@ pub(crate) enum Response {
     Sent,
 }
 
+/// A client's request, and how it gets its response.
+#[derive(Debug)]
+struct Client {
+    held: HeldRequest,
+    response: Response,
+    screening: Screening,
+    /// The number of the change's permitted entries.
+    entries: usize,
+    until_ns: u64,
+}
+
+impl Client {
+    fn respond(self, cx: &mut Context<'_>, outcome: &ChangeOutcome) {
+        let held = &self.held;
+        let outcome = &self.screening.merge(cx.core, held.request.api_key, outcome);
+        match self.response {
+            Response::FromOutcome(encode) => held.respond(cx.core, cx.out, encode, outcome),
+            Response::FromImage(respond) => respond(cx, held),
+            Response::Sent => keep_error(cx.core, held, outcome),
+        }
+    }
+
+    fn fail(self, cx: &mut Context<'_>, error: ChangeError) {
+        let outcome = vec![Err(error); self.entries];
+        self.respond(cx, &outcome);
+    }
+}
+
+/// When a change times out, by the timeout in its request.
+fn deadline_of(now: Now, timeout_ms: Option<i32>) -> u64 {
+    let timeout_ms = timeout_ms
+        .and_then(|ms| u64::try_from(ms).ok())
+        .filter(|ms| *ms > 0);
+    now.plus_ms(timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT).max(TIMEOUT_MS_MIN))
+}
+
 /// What waits for the outcome of a change.
 #[derive(Debug)]
 enum Pending {
-    /// A client's request, and how it gets its response.
-    Client(HeldRequest, Response, Screening),
+    Client(Client),
     /// The same before its change is sent. The controller's response to a query arrives only once this
     /// node knows all earlier decisions, such as the deletion of the client's user.
-    Unconfirmed(HeldRequest, Response, Screening, Change),
+    Unconfirmed(Client, Change),
+    /// The client has been told of a timeout.
+    TimedOut,
     FirstUser,
     ProducerIds,
     Coordinator(&'static InternalTopic),
@@ -54,10 +102,21 @@ enum Pending {
     Deletions(Vec<Deletion>),
 }
 
+impl Pending {
+    fn until_ns(&self) -> Option<u64> {
+        let (Pending::Client(client) | Pending::Unconfirmed(client, _)) = self else {
+            return None;
+        };
+        Some(client.until_ns)
+    }
+}
+
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Changes {
     pending: Slab<Pending>,
+    /// The deadlines and tickets of the clients among them.
+    deadlines: BTreeSet<(u64, u64)>,
     producer_ids: ProducerIds,
     publication: Publication,
     /// When the creation of the first user may be requested again; 0 before the first attempt.
@@ -65,21 +124,6 @@ pub struct Changes {
     pub(crate) loads: LoadReports,
     /// A [`Change::Resume`] is in flight.
     is_resuming: bool,
-}
-
-fn respond(
-    cx: &mut Context<'_>,
-    held: &HeldRequest,
-    response: Response,
-    screening: Screening,
-    outcome: &ChangeOutcome,
-) {
-    let outcome = &screening.merge(cx.core, held.request.api_key, outcome);
-    match response {
-        Response::FromOutcome(encode) => held.respond(cx.core, cx.out, encode, outcome),
-        Response::FromImage(respond) => respond(cx, held),
-        Response::Sent => keep_error(cx.core, held, outcome),
-    }
 }
 
 fn keep_error(core: &mut Core, held: &HeldRequest, outcome: &ChangeOutcome) {
@@ -93,7 +137,9 @@ fn keep_error(core: &mut Core, held: &HeldRequest, outcome: &ChangeOutcome) {
 
 impl Changes {
     fn send(&mut self, pending: Pending, change: Change, out: &mut Outbox<Message>) {
+        let until_ns = pending.until_ns();
         let ticket = self.pending.insert(pending).to_ticket();
+        self.deadlines.extend(until_ns.map(|ns| (ns, ticket)));
         out.mail(
             METADATA_LEADER,
             Message::Change {
@@ -109,16 +155,17 @@ impl Changes {
         cx: &mut Context<'_>,
         (request, change): (Request, Change),
     ) {
-        self.request(cx, HeldRequest::bare(request), Response::Sent, change);
+        self.request(cx, HeldRequest::bare(request), Response::Sent, change, None);
     }
 
-    /// Requests the permitted entries of a client's change.
+    /// Requests the permitted entries of a client's change. `timeout_ms` is that of the request.
     pub(crate) fn request(
         &mut self,
         cx: &mut Context<'_>,
         held: HeldRequest,
         response: Response,
         mut change: Change,
+        timeout_ms: Option<i32>,
     ) {
         let (core, out) = (&*cx.core, &mut *cx.out);
         let screening = Screening::of(core.access(&held.request), &mut change);
@@ -127,14 +174,45 @@ impl Changes {
             Change::DescribeQuorum | Change::DescribeBalancer { .. }
         );
         let may_be_outdated = core.cluster.is_some() && may_check_users(core) && !mutant("A57");
-        if !screening.permits_any() {
-            respond(cx, &held, response, screening, &Vec::new());
+        let client = Client {
+            held,
+            response,
+            screening,
+            entries: change.entries(),
+            until_ns: deadline_of(cx.now, timeout_ms),
+        };
+
+        if !client.screening.permits_any() {
+            client.respond(cx, &Vec::new());
         } else if may_be_outdated && !is_query {
-            let pending = Pending::Unconfirmed(held, response, screening, change);
-            self.send(pending, Change::DescribeQuorum, out);
+            self.send(
+                Pending::Unconfirmed(client, change),
+                Change::DescribeQuorum,
+                out,
+            );
         } else {
-            let change = with_owner(core.access(&held.request), change);
-            self.send(Pending::Client(held, response, screening), change, out);
+            let change = with_owner(core.access(&client.held.request), change);
+            self.send(Pending::Client(client), change, out);
+        }
+    }
+
+    pub(crate) fn deadline_ns(&self) -> Option<u64> {
+        self.deadlines.first().map(|(at_ns, _)| *at_ns)
+    }
+
+    /// Responds to the clients whose timeouts have passed. Their tickets stay until the outcomes arrive.
+    pub(crate) fn expire(&mut self, cx: &mut Context<'_>) {
+        while let Some(&(at_ns, ticket)) = self.deadlines.first()
+            && cx.now.reached(at_ns)
+        {
+            self.deadlines.pop_first();
+            let pending = self.pending.get_mut(Key::from_ticket(ticket));
+            let pending = pending.expect("a deadline ends with its change");
+            if let Pending::Client(client) | Pending::Unconfirmed(client, _) =
+                std::mem::replace(pending, Pending::TimedOut)
+            {
+                client.fail(cx, ChangeError::new(ErrorCode::RequestTimedOut, TIMED_OUT));
+            }
         }
     }
 
@@ -154,17 +232,18 @@ impl Changes {
         arrived: &Arrived<'_>,
         encode: Encoder<ChangeOutcome>,
         change: Permit<Change>,
+        now: Now,
         out: &mut Outbox<Message>,
     ) {
-        self.send(
-            Pending::Client(
-                arrived.hold(),
-                Response::FromOutcome(encode),
-                Screening::default(),
-            ),
-            change.place(),
-            out,
-        );
+        let change = change.place();
+        let client = Client {
+            held: arrived.hold(),
+            response: Response::FromOutcome(encode),
+            screening: Screening::default(),
+            entries: change.entries(),
+            until_ns: deadline_of(now, None),
+        };
+        self.send(Pending::Client(client), change, out);
     }
 
     /// Creates the user of `first_user_file`, if the cluster had never had a user when this node joined.
@@ -262,24 +341,23 @@ impl Changes {
     /// The outcome of a change has arrived.
     pub(crate) fn complete(&mut self, cx: &mut Context<'_>, ticket: u64, outcome: &ChangeOutcome) {
         let pending = self.pending.remove(Key::from_ticket(ticket));
-        match pending.expect("a change waits for its outcome") {
+        let pending = pending.expect("a change waits for its outcome");
+        if let Some(until_ns) = pending.until_ns() {
+            self.deadlines.remove(&(until_ns, ticket));
+        }
+
+        match pending {
+            Pending::TimedOut => {}
             Pending::FirstUser => self.first_user_at_ns = cx.now.plus_ms(FIRST_USER_RETRY_MS),
-            Pending::Client(held, response, screening) => {
-                respond(cx, &held, response, screening, outcome)
-            }
-            Pending::Unconfirmed(held, response, screening, change) => {
+            Pending::Client(client) => client.respond(cx, outcome),
+            Pending::Unconfirmed(client, change) => {
+                let access = cx.core.access(&client.held.request);
                 let reached = outcome.iter().try_for_each(|it| it.clone().map(drop));
-                match reached
-                    .and_then(|()| screening.confirm(cx.core.access(&held.request), &change))
-                {
+                match reached.and_then(|()| client.screening.confirm(access, &change)) {
                     Ok(()) => {
-                        let change = with_owner(cx.core.access(&held.request), change);
-                        self.send(Pending::Client(held, response, screening), change, cx.out);
+                        self.send(Pending::Client(client), with_owner(access, change), cx.out)
                     }
-                    Err(error) => {
-                        let outcome = &vec![Err(error); change.entries()];
-                        respond(cx, &held, response, screening, outcome);
-                    }
+                    Err(error) => client.fail(cx, error),
                 }
             }
             Pending::Deletions(deletions) => {

@@ -15,7 +15,7 @@ use crate::core::calls::{NodeCall, Reply};
 use crate::parts::context::Context;
 
 /// How long a change waits for a controller.
-const TIMEOUT_MS: u64 = 10_000;
+pub(super) const TIMEOUT_MS: u64 = 10_000;
 /// The delay before a change is sent again.
 const RETRY_MS: u64 = 20;
 

@@ -106,7 +106,7 @@ pub(super) fn handle_create(
             is_present: it.is_member,
         })
     }));
-    owners.request_change(cx, arrived, encode_created, change(cx.core, entries));
+    owners.request_change(cx, arrived, encode_created, change(cx.core, entries), None);
     Ok(())
 }
 
@@ -155,7 +155,7 @@ pub(super) fn handle_delete(
                 )
             })
     });
-    owners.request_change(cx, arrived, encode_deleted, change(cx.core, entries));
+    owners.request_change(cx, arrived, encode_deleted, change(cx.core, entries), None);
     Ok(())
 }
 

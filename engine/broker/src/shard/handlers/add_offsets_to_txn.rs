@@ -33,6 +33,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
             arrived,
             encode_retry,
             permit.at(Change::CreateInternalTopic(OFFSETS)),
+            cx.now,
             cx.out,
         );
         return Ok(());

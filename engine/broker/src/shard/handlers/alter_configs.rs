@@ -101,7 +101,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         )
     });
     let change = configure(resources, true, decoded.validate_only);
-    owners.request_change(cx, arrived, encode, change);
+    owners.request_change(cx, arrived, encode, change, None);
     Ok(())
 }
 
@@ -159,7 +159,7 @@ pub(super) fn handle_incremental(
         )
     });
     let change = configure(resources, false, decoded.validate_only);
-    owners.request_change(cx, arrived, encode_incremental, change);
+    owners.request_change(cx, arrived, encode_incremental, change, None);
     Ok(())
 }
 

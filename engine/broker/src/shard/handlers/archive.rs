@@ -59,7 +59,7 @@ pub(super) fn claim_bucket(
         command,
         validate_only: request.validate_only,
     };
-    owners.request_change(cx, arrived, result_as!(ClaimBucketResponse), change);
+    owners.request_change(cx, arrived, result_as!(ClaimBucketResponse), change, None);
     Ok(())
 }
 
@@ -77,7 +77,7 @@ pub(super) fn purge_bucket(
         command,
         validate_only: request.validate_only,
     };
-    owners.request_change(cx, arrived, result_as!(PurgeBucketResponse), change);
+    owners.request_change(cx, arrived, result_as!(PurgeBucketResponse), change, None);
     Ok(())
 }
 
@@ -95,7 +95,13 @@ pub(super) fn accept_bucket_loss(
         command,
         validate_only: request.validate_only,
     };
-    owners.request_change(cx, arrived, result_as!(AcceptBucketLossResponse), change);
+    owners.request_change(
+        cx,
+        arrived,
+        result_as!(AcceptBucketLossResponse),
+        change,
+        None,
+    );
     Ok(())
 }
 
@@ -136,6 +142,6 @@ pub(super) fn attach_topic(
         command,
         validate_only: request.validate_only,
     };
-    owners.request_change(cx, arrived, result_as!(AttachTopicResponse), change);
+    owners.request_change(cx, arrived, result_as!(AttachTopicResponse), change, None);
     Ok(())
 }

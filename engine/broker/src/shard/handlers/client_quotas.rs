@@ -194,6 +194,7 @@ pub(super) fn handle_alter(
             entries: entries.collect(),
             validate_only: decoded.validate_only,
         },
+        None,
     );
     Ok(())
 }

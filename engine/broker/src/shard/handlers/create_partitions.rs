@@ -35,7 +35,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         topics,
         validate_only: decoded.validate_only,
     };
-    owners.request_change(cx, arrived, encode, change);
+    owners.request_change(cx, arrived, encode, change, Some(decoded.timeout_ms));
     Ok(())
 }
 

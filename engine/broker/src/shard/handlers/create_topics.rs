@@ -56,7 +56,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         topics,
         validate_only: decoded.validate_only,
     };
-    owners.request_change(cx, arrived, encode, change);
+    owners.request_change(cx, arrived, encode, change, Some(decoded.timeout_ms));
     Ok(())
 }
 
@@ -164,7 +164,7 @@ fn handle_restore(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'
     // The parser's own message may quote the step, which can have credentials.
     let problem = match serde_json::from_slice(step) {
         Ok(step) => {
-            return owners.request_change(cx, arrived, encode_restore, Change::Restore(step));
+            return owners.request_change(cx, arrived, encode_restore, Change::Restore(step), None);
         }
         Err(error) => format!(
             "the step of the restore cannot be decoded at column {}; use the `highwater` command of this \

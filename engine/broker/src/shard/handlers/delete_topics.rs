@@ -40,7 +40,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
             .map(|(name, id)| reference(name, id))
             .collect(),
     };
-    owners.request_change(cx, arrived, encode, change);
+    owners.request_change(cx, arrived, encode, change, Some(decoded.timeout_ms));
     Ok(())
 }
 

@@ -52,7 +52,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
             return Ok(());
         }
     };
-    owners.request_change(cx, arrived, encode, change);
+    owners.request_change(cx, arrived, encode, change, None);
     Ok(())
 }
 

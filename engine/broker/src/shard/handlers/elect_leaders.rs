@@ -37,7 +37,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         true => Change::ElectUncleanLeaders { partitions },
         false => Change::ElectPreferredLeaders { partitions },
     };
-    owners.request_change(cx, arrived, encode, change);
+    owners.request_change(cx, arrived, encode, change, Some(decoded.timeout_ms));
     Ok(())
 }
 

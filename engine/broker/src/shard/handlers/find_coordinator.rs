@@ -69,6 +69,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
             arrived,
             encode_later,
             permit.at(Change::CreateInternalTopic(topic)),
+            cx.now,
             cx.out,
         );
         return Ok(());

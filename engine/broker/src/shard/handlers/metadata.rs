@@ -37,7 +37,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         // The rows then say which of the missing topics could be created.
         let response = Response::FromImage(respond_held);
         let changes = &mut owners.metadata.changes;
-        changes.request(cx, arrived.hold(), response, change);
+        changes.request(cx, arrived.hold(), response, change, None);
         return Ok(());
     }
     let names_any = named(request.version, &decoded).is_none_or(|topics| !topics.is_empty());

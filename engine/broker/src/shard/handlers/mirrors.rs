@@ -84,7 +84,7 @@ pub(super) fn handle(
 ) {
     let problem = match serde_json::from_slice::<(String, Box<Step>)>(request) {
         Ok((name, step)) => {
-            return owners.request_change(cx, arrived, encode, Change::Mirror(name, step));
+            return owners.request_change(cx, arrived, encode, Change::Mirror(name, step), None);
         }
         Err(why) => format!("the request about a mirror cannot be decoded: {why}"),
     };

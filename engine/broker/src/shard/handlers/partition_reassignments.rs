@@ -70,7 +70,13 @@ pub(super) fn handle_alter(
         partitions,
         keeps_replication_factor: !decoded.allow_replication_factor_change,
     };
-    owners.request_change(cx, arrived, encode_altered, change);
+    owners.request_change(
+        cx,
+        arrived,
+        encode_altered,
+        change,
+        Some(decoded.timeout_ms),
+    );
     Ok(())
 }
 

@@ -280,6 +280,7 @@ pub(super) fn handle_alter(
             entries,
             validate_only: false,
         },
+        None,
     );
     Ok(())
 }

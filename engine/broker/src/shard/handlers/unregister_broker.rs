@@ -28,7 +28,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         });
         return Ok(());
     }
-    owners.request_change(cx, arrived, encode, Change::Unregister { broker });
+    owners.request_change(cx, arrived, encode, Change::Unregister { broker }, None);
     Ok(())
 }
 

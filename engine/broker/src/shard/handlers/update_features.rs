@@ -31,7 +31,7 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         return Ok(());
     }
     match wanted(cx.core, &decoded) {
-        Ok(change) => owners.request_change(cx, arrived, encode, change),
+        Ok(change) => owners.request_change(cx, arrived, encode, change, Some(decoded.timeout_ms)),
         Err(why) => {
             let refused = vec![Err(ChangeError::new(ErrorCode::InvalidUpdateVersion, why))];
             cx.core.respond(&arrived.request, cx.out, |core, bytes| {
