@@ -16,7 +16,7 @@ use highwater_base::{AlignedBuffer, Now};
 use super::block::{Encoder, Header};
 use super::ring::path_of;
 use crate::config::Barrier;
-use crate::log::{LogEnd, LogId, Quorum};
+use crate::log::{LogEnd, LogId};
 use crate::log_queue::LogQueue;
 use crate::outbox::SHORT_WRITE;
 use crate::shutdown::Shutdown;
@@ -117,10 +117,10 @@ impl Store {
             for _ in 0..dirty {
                 let log = self.group_commit.dirty.pop().expect("counted just now");
                 let state = &self.logs[log];
-                // A standalone node could not start without this log, if the journal's device were lost.
-                let stays_out = state.is_essential
-                    && state.ends.quorum() == Quorum::OfOne
-                    && self.config.journal_barrier.is_some();
+                // No node could start without this log if the journal's device were lost, and all nodes of a
+                // cluster may lose theirs at once.
+                let stays_out =
+                    state.is_essential && self.config.journal_barrier.is_some() && !mutant("J18");
                 match state.appends_to_journal(share).filter(|_| !stays_out) {
                     Some(_) => self.journal.writes.waiting.push(log),
                     None => self.group_commit.dirty.push(log),

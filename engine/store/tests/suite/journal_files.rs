@@ -3,7 +3,9 @@
 use highwater_base::disk::{BootDisk, DiskOperation};
 use highwater_base::{ClusterId, DiskId, NodeId, Offset};
 use highwater_store::journal::{self, Mismatch, Owner};
-use highwater_store::{Barrier, LedgerImage, LogConfig, LogId, StoreConfig, Superblock};
+use highwater_store::{
+    Barrier, LedgerImage, LogConfig, LogId, PartitionSpec, Quorum, StoreConfig, Superblock,
+};
 
 use crate::support::disk::{Keep, SimDisk};
 use crate::support::{Batch, CLUSTER, World, spec};
@@ -188,12 +190,18 @@ fn a_flush_of_another_device_does_not_confirm_the_marks() {
 }
 
 #[test]
-fn the_only_copy_of_an_essential_log_does_not_depend_on_another_device() {
-    let (mut world, log) = warm(StoreConfig {
-        journal_barrier: Some(Barrier::PerWrite),
-        ..config()
-    });
-    world.store.set_essential(log);
-    produce(&mut world, log, 2);
-    assert_eq!(world.store.settled_end(log), Offset(5));
+fn an_essential_log_does_not_depend_on_another_device() {
+    for quorum in [Quorum::OfOne, Quorum::OfSeveral] {
+        let (mut world, _) = warm(StoreConfig {
+            journal_barrier: Some(Barrier::PerWrite),
+            ..config()
+        });
+        let log = world.create(PartitionSpec {
+            quorum,
+            ..spec(1, LogConfig::default())
+        });
+        world.store.set_essential(log);
+        produce(&mut world, log, 5);
+        assert_eq!(world.store.settled_end(log), Offset(5), "{quorum:?}");
+    }
 }
