@@ -213,3 +213,9 @@ def test_a_secure_release_admits_all_clients_unless_they_are_listed():
 ])
 def test_no_policy_is_made_where_it_could_close_nothing(values):
     assert ("NetworkPolicy", "hw-nodes") not in render(f"--set={values}")
+
+
+def test_every_version_of_external_dns_finds_the_name():
+    annotations = render("--set", SECURE)["Service", "hw-0-outside"]["metadata"]["annotations"]
+    names = {annotations[f"external-dns{it}.kubernetes.io/hostname"] for it in ("", ".alpha")}
+    assert [name.partition(".")[0] for name in names] == ["hw-0"]

@@ -16,7 +16,9 @@ spec:
 {{- $external := .Values.external }}
 {{- range until (ternary (int (include "highwater.replicas" .)) 0 $external.enabled) }}
 {{- $pod := printf "%s-%d" $.Release.Name . }}
-{{- $host := dict "external-dns.alpha.kubernetes.io/hostname" (printf "%s.%s" $pod $external.domain) }}
+{{- $name := printf "%s.%s" $pod $external.domain }}
+{{- /* external-dns reads only one prefix: by default the first before 0.22, and the second since. */}}
+{{- $host := dict "external-dns.alpha.kubernetes.io/hostname" $name "external-dns.kubernetes.io/hostname" $name }}
 ---
 apiVersion: v1
 kind: Service
