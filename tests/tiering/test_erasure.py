@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from kit import commands, procedures
+from kit import commands, kafka, procedures
 from kit.checks import running
 from kit.cluster import Cluster
 from kit.messages import call
 from kit.procedures import command
-from kit.records import now_ms
+from kit.records import now_ms, record_batch
 from kit.transactions import Producer
 from kit.waiting import until
 from security.setup import SETTINGS, new_site, serving
@@ -165,6 +165,22 @@ def check_partial_purge(server: Any, path: Path, replicas: int) -> None:
 def test_a_purge_names_the_files_that_keep_deleted_records(args: Namespace, path: Path) -> None:
     with running(args, path / "data", sets=with_bucket(path)) as broker:
         check_partial_purge(broker, path, replicas=1)
+
+
+@pytest.mark.middle
+def test_a_purge_names_a_segment_that_retention_has_divided(args: Namespace, path: Path) -> None:
+    with running(args, path / "data", sets=with_bucket(path)) as broker:
+        command(broker, "topic", "create", "people", "-p1", TIERED)
+        with broker.connect() as link:
+            for value, age_ms in ((SECRET, 7_200_000), ("stays", 0)):
+                batch = record_batch([value.encode()], timestamp=now_ms() - age_ms)
+                assert kafka.produce(link, "people", batch)[0] == 0
+                wait_for_upload(broker)
+        command(broker, "config", "set", "people", "retention.ms=1h")
+        until(lambda: partitions(broker)[0]["log_start"] == 1, "the first object has expired")
+
+        said = command(broker, "tier", "purge", "people", "--yes", code=1)
+        assert "a segment has the deleted offsets 0 to 0" in said, said
 
 
 @pytest.mark.gate

@@ -6,7 +6,7 @@ use highwater_base::TopicId;
 use highwater_client::ClientError;
 use highwater_client::calls::{AnswerError, Call};
 use highwater_wire::erase_copies::{
-    EraseCopiesRequest, EraseCopiesResponse, ErasedPartition, PurgedTopic,
+    EraseCopiesRequest, EraseCopiesResponse, ErasedPartition, PurgedPartition, PurgedTopic,
 };
 use highwater_wire::{ApiKey, Array, EncodeError};
 use serde_json::{Value, json};
@@ -28,6 +28,8 @@ pub(crate) struct EraseCopies {
     pub topic: Option<String>,
     /// Empty for a purge, which is about deleted records only.
     pub extents: BTreeMap<i32, Extent>,
+    /// For a purge, the first offset that each partition serves.
+    pub log_starts: BTreeMap<i32, i64>,
     /// Those that any node has reported, for a node that has not applied their deletion yet.
     pub deleted_topics: BTreeSet<TopicId>,
     pub validate_only: bool,
@@ -163,11 +165,20 @@ impl Call for EraseCopies {
             log_end: extent.log_end,
         });
         let partitions: Vec<_> = partitions.collect();
+        let purged = self
+            .log_starts
+            .iter()
+            .map(|(&partition_index, &log_start)| PurgedPartition {
+                partition_index,
+                log_start,
+            });
+        let purged: Vec<_> = purged.collect();
         let topics = self.deleted_topics.iter();
         let topics: Vec<_> = topics.map(|&topic_id| PurgedTopic { topic_id }).collect();
         EraseCopiesRequest {
             topic: self.topic.as_deref(),
             partitions: Array::from(&partitions),
+            purged_partitions: Array::from(&purged),
             deleted_topics: Array::from(&topics),
             validate_only: self.validate_only,
             accepts_loss: self.accepts_loss,

@@ -1,7 +1,9 @@
 //! `highwater tier purge` and `highwater tier accept-loss`, by which an operator gives records up.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
-use highwater_client::calls::{AcceptBucketLoss, PurgeBucket, TierState};
+use highwater_client::calls::{AcceptBucketLoss, OffsetSpec, PurgeBucket, TierState};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
@@ -10,6 +12,7 @@ use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, some_of};
 use crate::erasure::{FoundCopy, Nodes, Place, count_of, set_aside};
+use crate::offsets::{all_offsets, chosen_partitions};
 use crate::output::{line, print_either};
 use crate::topic::compaction;
 use crate::topic::tiers::{amount, count};
@@ -19,7 +22,8 @@ It also removes the copies on the nodes: in journals, in quarantine, and segment
 The backup of a compacted topic is uploaded anew, without the values that compaction has removed.
 
 Records that a topic still serves are never purged. If an object or a segment has both those and deleted
-ones, the command names it and exits with 1. To erase single keys, use `highwater topic erase`.
+ones, the command names their offsets and exits with 1.
+To erase single keys, use `highwater topic erase`.
 
 Examples:
   highwater tier purge orders --dry-run
@@ -83,8 +87,12 @@ pub(super) async fn purge(arguments: &PurgeArguments) -> Result<(), CommandError
     };
     change(&client, &call(true)).await?;
 
-    // Copies that may be the last ones of a live topic's records are not what the topic has dropped.
     let mut nodes = Nodes::new(arguments.topic.clone());
+    if let Some(topic) = &arguments.topic {
+        nodes.request.log_starts = log_starts(&client, topic).await?;
+    }
+
+    // Copies that may be the last ones of a live topic's records are not what the topic has dropped.
     let mut copies = set_aside(&nodes.round(&client).await?);
     copies.retain(|copy| !copy.may_be_last);
 
@@ -122,6 +130,13 @@ pub(super) async fn purge(arguments: &PurgeArguments) -> Result<(), CommandError
         purge_nodes(&client, &mut nodes).await?;
     }
     check_shared_files(&nodes.shared)
+}
+
+/// The first offset that each partition serves.
+async fn log_starts(client: &Client, topic: &str) -> Result<BTreeMap<i32, i64>, CommandError> {
+    let partitions = chosen_partitions(client, topic, &[]).await?;
+    let starts = all_offsets(client, topic, &partitions, OffsetSpec::Beginning).await?;
+    Ok(partitions.into_iter().zip(starts).collect())
 }
 
 /// Fails if deleted records stay in files that the topic still needs.

@@ -35,6 +35,8 @@ pub enum Subject {
         name: Arc<str>,
         id: TopicId,
         extents: BTreeMap<u32, Extent>,
+        /// For a purge, the first offset that each partition serves. A follower may not know it.
+        log_starts: BTreeMap<u32, Offset>,
         /// A set-aside replica may have records that an unclean election has lost.
         had_unclean_election: bool,
     },

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use highwater_base::Offset;
 use highwater_base::mutants::mutant;
-use highwater_base::{Offset, PartitionIndex, TopicId};
 use highwater_store::{LogId, Store};
 use highwater_tiering::host::Remainder;
 
@@ -45,11 +45,23 @@ pub(super) fn inspect(cx: &mut Context<'_>, order: &Order) -> Findings {
     }
     findings.is_in_transit = is_in_transit;
 
-    let Subject::Topic { id, extents, .. } = &order.subject else {
-        return findings;
+    inspect_logs(cx, order, &mut findings);
+    findings
+}
+
+/// Adds the findings in this core's logs, if the order is about a live topic.
+fn inspect_logs(cx: &mut Context<'_>, order: &Order, findings: &mut Findings) {
+    let Subject::Topic {
+        id,
+        extents,
+        log_starts,
+        ..
+    } = &order.subject
+    else {
+        return;
     };
     let Some(topic) = cx.core.table.by_id(*id).cloned() else {
-        return findings;
+        return;
     };
     let offline = topic.local_offline().map(|(partition, reason)| {
         FoundCopy::new(
@@ -69,9 +81,11 @@ pub(super) fn inspect(cx: &mut Context<'_>, order: &Order) -> Findings {
             findings
                 .in_use
                 .insert(partition, in_use(&cx.core.store, log));
+        }
+        if let Some(log_start) = log_starts.get(&partition) {
             findings
                 .copies
-                .extend(shared_files(cx.core, *id, (partition, log)));
+                .extend(shared_files(cx.core, (partition, log), *log_start));
         }
         let extent = extent.unwrap_or_default();
         findings
@@ -84,18 +98,14 @@ pub(super) fn inspect(cx: &mut Context<'_>, order: &Order) -> Findings {
         .copies
         .sort_by_key(|copy| copy.place == Place::SharedFile);
     findings.copies.truncate(COPIES_MAX);
-    findings
 }
 
-/// The first segment and the first object of a partition, if a deletion has ended inside them.
+/// The first segment and the first object of a partition, if a deletion or retention has ended inside them.
 fn shared_files(
     core: &Core,
-    topic: TopicId,
     (partition, log): (u32, LogId),
+    first_kept: Offset,
 ) -> impl Iterator<Item = FoundCopy> + use<> {
-    let first_kept = core
-        .image
-        .first_kept((topic, PartitionIndex(partition as i32)));
     let shared = |kind: &str, offsets: Range<i64>| {
         let detail = format!(
             "{kind} has the deleted offsets {} to {}, and live ones before offset {}",

@@ -31,7 +31,11 @@ type Rejection = (ErrorCode, String);
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let request = arrived.decode(EraseCopiesRequest::parse)?;
-    check_entries([request.partitions.len(), request.deleted_topics.len()])?;
+    check_entries([
+        request.partitions.len(),
+        request.purged_partitions.len(),
+        request.deleted_topics.len(),
+    ])?;
 
     let permitted = check_operator(cx.core.access(&arrived.request), "files by an erasure");
     let topic = permitted
@@ -100,7 +104,15 @@ fn subject_of(core: &Core, topic: &Topic, request: &EraseCopiesRequest<'_>) -> S
         Some((u32::try_from(row.partition_index).ok()?, extent))
     });
 
+    let log_starts = request.purged_partitions.iter().filter_map(|row| {
+        Some((
+            u32::try_from(row.partition_index).ok()?,
+            Offset(row.log_start),
+        ))
+    });
+
     Subject::Topic {
+        log_starts: log_starts.collect(),
         name: Arc::clone(&topic.name),
         id: topic.id,
         extents: extents.collect(),
