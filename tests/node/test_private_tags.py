@@ -40,6 +40,13 @@ def test_an_undecodable_tag_is_rejected_with_its_name(args):
             assert words in next(values(response, "error_message")), response
 
 
+def test_a_restore_that_has_checked_no_settings_is_rejected(args):
+    step = b'{"Begin":{"next_producer_id":1,"last_number":1,"first_epoch":1}}'
+    with running(args, cores=1) as node, node.connect() as connection:
+        response = call_with_tag(connection, "CreateTopics", 7, compact(step))
+    assert "does not check" in next(values(response, "error_message")), response
+
+
 def test_an_undecodable_compact_tag_deletes_nothing(args):
     def delete_records(connection, content):
         """Names offset 1 of partition 0, which the request would delete without its tag."""

@@ -477,6 +477,9 @@ pub enum RestoreStep {
         next_producer_id: i64,
         last_number: u32,
         first_epoch: u32,
+        /// The command has compared the nodes' settings with the former cluster's. That of 0.4.0 does not.
+        #[serde(default)]
+        has_checked_settings: bool,
     },
     /// The result has the topic's id while its records have to be imported.
     Topic(Box<RestoredTopic>),

@@ -35,6 +35,7 @@ fn first_step(source: &Source) -> RestoreStep {
         } else {
             catalog.next_producer_id
         },
+        has_checked_settings: true,
         last_number: catalog.last_number.saturating_add(JUMP),
         first_epoch: if mutant("O10") {
             0

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, ErrorCode, TopicId};
 
 use super::tiers::check_bucket;
@@ -36,6 +37,15 @@ fn invalid<T>(what: &str) -> Result<T, ChangeError> {
     )
 }
 
+fn require_checked_settings(has_checked: bool) -> Result<(), ChangeError> {
+    if has_checked || mutant("O86") {
+        return Ok(());
+    }
+    let message = "this command does not check that the nodes have the former cluster's security and \
+                   retention settings; use that of the nodes' release";
+    refuse(ErrorCode::PolicyViolation, message)
+}
+
 impl Controller {
     pub(super) fn restore(
         &mut self,
@@ -49,7 +59,9 @@ impl Controller {
                 next_producer_id: next,
                 last_number,
                 first_epoch,
+                has_checked_settings,
             } => {
+                require_checked_settings(has_checked_settings)?;
                 let owner = tiers.owner.unwrap_or_else(|| self.new_topic_id(image).0);
                 if tiers.phase != Phase::Restoring {
                     image.check_can_take_over()?;
