@@ -16,8 +16,8 @@ use highwater_base::mutants::mutant;
 use highwater_base::record_batch::{BatchHeader, batches_in};
 use highwater_base::{Timestamp, TopicId};
 use highwater_client::calls::{
-    DescribeLogDirs, DescribeReplicaLogs, DescribeTiers, FetchBatches, FetchReplica, ReplicaLog,
-    Target,
+    DescribeCompaction, DescribeLogDirs, DescribeReplicaLogs, DescribeTiers, FetchBatches,
+    FetchReplica, ReplicaLog, Target,
 };
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::Client;
@@ -141,6 +141,16 @@ impl<R: Runtime> Log<'_, R> {
             .ok()?;
         Some(states.get(partition)?.local_start)
     }
+
+    /// How far a replica has compacted now. A pass may run during a comparison.
+    async fn compacted_below(&self, node: i32) -> Option<i64> {
+        let call = DescribeCompaction(DescribeLogDirs {
+            topic: self.partition.topic.to_string(),
+            partitions: vec![self.partition.partition],
+        });
+        let states = self.client.call(Target::Broker(node), &call).await.ok()?;
+        states.get(&self.partition.partition)?.compacted_below
+    }
 }
 
 /// The progress and the findings for one replica.
@@ -163,8 +173,29 @@ struct Replica {
     differences: Vec<Range<i64>>,
 }
 
-/// The timestamp, and the key, value and headers of each record, by offset.
-type Records = BTreeMap<i64, (Timestamp, Vec<u8>)>;
+/// What a record means to a consumer.
+struct Content {
+    timestamp: Timestamp,
+    /// The key, the value and the headers.
+    tail: Vec<u8>,
+    /// The producer whose markers decide about the record, if it is part of a transaction.
+    transaction: Option<i64>,
+}
+
+impl Content {
+    /// Compaction and a copy from the bucket keep only committed records, and take them out of their
+    /// transactions. `is_rewritten` says whether that may have happened to this local record.
+    fn matches(&self, uploaded: &Content, is_rewritten: bool) -> bool {
+        let keeps_transaction = uploaded
+            .transaction
+            .is_none_or(|it| self.transaction == Some(it));
+        (self.timestamp, &self.tail) == (uploaded.timestamp, &uploaded.tail)
+            && (keeps_transaction || is_rewritten)
+    }
+}
+
+/// By offset.
+type Records = BTreeMap<i64, Content>;
 
 fn records_in(bytes: &[u8], offsets: &Range<i64>) -> Result<Records, RestoreError> {
     let (mut records, mut stream) = (Records::new(), RecordStream::default());
@@ -176,7 +207,12 @@ fn records_in(bytes: &[u8], offsets: &Range<i64>) -> Result<Records, RestoreErro
             offsets,
             &mut |_, entry| {
                 if let Entry::Record(record, _) = entry {
-                    records.insert(record.offset.0, (record.timestamp, record.tail.to_vec()));
+                    let content = Content {
+                        timestamp: record.timestamp,
+                        tail: record.tail.to_vec(),
+                        transaction: header.is_transactional().then_some(header.producer_id),
+                    };
+                    records.insert(record.offset.0, content);
                 }
                 Ok(())
             },
@@ -212,6 +248,11 @@ impl Replica {
                 Ok(batches) => {
                     (self.fetched, self.position) = (batches.bytes, 0);
                     if self.seek(offset).is_some() {
+                        // Asking after the fetch covers every pass that these batches show.
+                        if log.is_compacted {
+                            let now = log.compacted_below(self.node).await;
+                            self.compacted_below = self.compacted_below.max(now.unwrap_or(0));
+                        }
                         return Ok(());
                     }
                     format!(
@@ -290,13 +331,13 @@ impl Replica {
         self.superseded += extra as u64;
 
         // A batch that was copied back from the bucket lacks aborted records and markers.
-        let may_lack =
+        let is_rewritten =
             |offset: i64| offset < self.compacted_below || is_compacted && header.is_imported();
         uploaded
             .iter()
             .all(|(offset, record)| match local.get(offset) {
-                Some(own) => own == record,
-                None => may_lack(*offset),
+                Some(own) => own.matches(record, is_rewritten(*offset)),
+                None => is_rewritten(*offset),
             })
     }
 
