@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kit import commands, machine
+from kit import commands, kafka, machine
 from kit.checks import running
 from kit.cluster import Cluster
 from kit.procedures import command
@@ -196,3 +196,33 @@ def test_saved_offsets_outlast_a_crash_of_the_first_start(args: Namespace, path:
         node.start_again()
         assert offsets(node, "settle") == {"trades": 7}
         until(lambda: not saved.exists(), "the file is removed")
+
+
+@pytest.mark.middle
+@pytest.mark.parametrize("tombstones", ["unwritten", "durable"])
+def test_offsets_outlast_a_crash_of_the_deletion(
+    args: Namespace, path: Path, tombstones: str
+) -> None:
+    sets = ["offsets_topic_partitions=4", "group_initial_rebalance_delay_ms=0"]
+    positions = {"settle": 7, "audit": 3, "report": 5}
+    with running(args, path / "data", cores=2, sets=sets) as node:
+        command(node, "topic", "create", "trades")
+        fill(node, "trades")
+        for group, count in (*positions.items(), ("former", 1)):
+            consume(node, group, "trades", count)
+        command(node, "group", "delete", "former", "--yes")
+        with node.connect() as link:
+            kafka.delete_topic(link, "trades")
+        if tombstones == "durable":
+            until(lambda: not any(offsets(node, it) for it in positions), "the offsets are gone")
+        node.kill()
+        for file in path.glob("data/quarantine/*/offsets-*"):
+            file.unlink()
+
+        node.start_again()
+        node.stop()
+        (entry,) = path.glob("data/quarantine/*-deleted-*")
+        command(node, "log", "quarantine", "restore", path / "data", entry.name)
+        node.start_again()
+        assert {it: offsets(node, it)["trades"] for it in positions} == positions
+        assert "former" not in command(node, "group", "list")

@@ -63,7 +63,7 @@ fn metadata_of(disk: &mut SimDisk, node: &NodeIdentity) -> Vec<MetadataRecord> {
     let (log, _) = store
         .recover(disk, metadata_spec(Quorum::OfOne), &marks, now)
         .expect("recovers");
-    read_metadata(&store, disk, log).expect("readable records")
+    read_metadata(&store, disk, log, &mut Default::default()).expect("readable records")
 }
 
 /// A core applies records that are not in the metadata log.

@@ -6,13 +6,15 @@
 
 use std::sync::Arc;
 
+use highwater_base::allowance::NodeLimit;
 use highwater_base::{Now, TopicId};
 
 use crate::coordinator::Coordinator;
 use crate::log_records::StoredOffset;
+use crate::memory::GroupLimits;
 use crate::offsets::TOMBSTONES_BYTES_MAX;
 use crate::partition::Records;
-use crate::port::{Order, Outbox, Output};
+use crate::port::{GroupConfig, Order, Outbox, Output};
 use crate::turn::Gate;
 
 /// One group's offset in one partition of a topic.
@@ -35,6 +37,24 @@ pub struct Revival {
 }
 
 impl Coordinator {
+    /// An empty coordinator for replaying a log. Its state does not count against the node's limits.
+    #[must_use]
+    pub fn scratch(&self) -> Coordinator {
+        let unlimited = || NodeLimit::of_one_core(usize::MAX);
+        let limits = GroupLimits {
+            groups: unlimited(),
+            bytes: unlimited(),
+            partitions: unlimited(),
+        };
+        Coordinator::new(
+            GroupConfig {
+                limits,
+                ..self.config.clone()
+            },
+            0,
+        )
+    }
+
     /// The latest offsets that groups have in a topic, for each partition of `__consumer_offsets` with any.
     pub fn offsets_in(&self, topic: &Arc<str>) -> impl Iterator<Item = (u32, Vec<SavedOffset>)> {
         self.partitions.iter().filter_map(|(index, here)| {
@@ -92,6 +112,9 @@ impl Coordinator {
                     expire_timestamp: -1,
                     is_local: false,
                 };
+                // The host's copy is durable, so consumers need not wait for this write.
+                let key = (&*saved.group, &**topic, saved.partition);
+                here.change_offset(key, |slot| slot.set_durable(stored.clone()));
                 batch.offset(&saved.group, topic, saved.partition, Some(stored));
             }
 

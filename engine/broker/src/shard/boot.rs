@@ -8,6 +8,7 @@ mod advice;
 mod doubts;
 mod format;
 mod metadata_copy;
+mod metadata_log;
 pub(crate) mod partitions;
 pub(crate) mod rebuild;
 pub mod recovery;
@@ -20,18 +21,18 @@ mod tests;
 use highwater_base::mutants::mutant;
 use highwater_meta::internal_topics;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use highwater_base::disk::{BootDisk, DiskError};
-use highwater_base::{CoreId, Now, Offset, TopicId};
+use highwater_base::disk::BootDisk;
+use highwater_base::{CoreId, Now, Offset, Timestamp, TopicId};
 use highwater_meta::controller::ControllerConfig;
-use highwater_meta::record::{MetadataRecord, decode_batch};
-use highwater_meta::{Controller, Image, METADATA_PARTITION, METADATA_TOPIC, METADATA_TOPIC_ID};
+use highwater_meta::record::MetadataRecord;
+use highwater_meta::{Controller, Image, METADATA_TOPIC_ID};
 use highwater_replication::Replicator;
-use highwater_store::segment::SegmentHeaderError;
-use highwater_store::{
-    Barrier, LedgerImage, LogId, PartitionKey, PartitionSpec, Quorum, RecoverError, Store,
-};
+use highwater_store::{Barrier, LedgerImage, LogId, PartitionKey, Quorum, Store};
+pub use metadata_log::metadata_spec;
+pub(crate) use metadata_log::{Unusable, read_metadata};
 use set_aside::{Tombstones, report_moved};
 
 use crate::base::identity::NodeIdentity;
@@ -46,99 +47,12 @@ use crate::parts::coordinators::groups::saved_offsets;
 use crate::policies::guards::restored_ends;
 use crate::shard::{Shard, ShardParts};
 
-/// Why a start cannot use the metadata log, in a sentence.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Unusable {
-    #[error("{0}")]
-    Damaged(String),
-    /// Another copy of it would be no better.
-    #[error("{0}")]
-    Otherwise(String),
-}
-
-impl Unusable {
-    /// The message for the operator, with a remedy where there is one.
-    fn explain(&self, is_member: bool) -> String {
-        match self {
-            Unusable::Damaged(why) => format!("{why}; {}", advice::remedy(is_member)),
-            Unusable::Otherwise(why) => why.clone(),
-        }
-    }
-
-    fn of(what: &str, error: &RecoverError) -> Unusable {
-        let why = format!("the metadata log cannot be {what}: {error}");
-        match error {
-            RecoverError::Header {
-                error: SegmentHeaderError::Version(_),
-                ..
-            }
-            | RecoverError::Disk {
-                error: DiskError::Denied(_) | DiskError::Full,
-                ..
-            } => Unusable::Otherwise(why),
-            error if partitions::is_own_trouble(error) => Unusable::Otherwise(why),
-            RecoverError::Disk { .. }
-            | RecoverError::Foreign { .. }
-            | RecoverError::Header { .. }
-            | RecoverError::Overlap { .. }
-            | RecoverError::Damaged { .. } => Unusable::Damaged(why),
-        }
-    }
-}
-
 /// The metadata log, and all of its records.
 struct Replayed {
     start: MetadataStart,
     records: Vec<MetadataRecord>,
-}
-
-/// How the store opens the metadata log.
-#[must_use]
-pub fn metadata_spec(quorum: Quorum) -> PartitionSpec {
-    PartitionSpec {
-        topic_id: METADATA_TOPIC_ID,
-        topic: METADATA_TOPIC.to_string(),
-        partition: METADATA_PARTITION,
-        quorum,
-        // A metadata log without marks is copied as a whole.
-        has_peers: false,
-        config: highwater_store::LogConfig {
-            retention_ms: -1,
-            retention_bytes: -1,
-            segment_ms: i64::MAX,
-            segment_bytes: 64 << 20,
-            ..highwater_store::LogConfig::default()
-        },
-    }
-}
-
-/// The records of the recovered metadata log, from its start.
-pub(crate) fn read_metadata(
-    store: &Store,
-    boot: &dyn BootDisk,
-    log: LogId,
-) -> Result<Vec<MetadataRecord>, Unusable> {
-    let mut records = Vec::new();
-    let mut wrong = None;
-    let start = store.log_start(log);
-    let mut visit = |header: &highwater_base::BatchHeader, batch: &[u8]| {
-        if header.base_offset < start.0 || wrong.is_some() {
-            return;
-        }
-        match decode_batch(header, batch) {
-            Ok(found) => records.extend(found),
-            Err(error) => wrong = Some(error.to_string()),
-        }
-    };
-    store
-        .scan(boot, log, Offset(start.0), &mut visit)
-        .map_err(|error| Unusable::of("read", &error))?;
-    match wrong {
-        Some(error) => Err(Unusable::Otherwise(format!(
-            "{error}; was it written by a newer version?"
-        ))),
-        None => Ok(records),
-    }
+    /// See [`LoggedMetadata::deleted_ms`].
+    deleted_ms: BTreeMap<TopicId, Timestamp>,
 }
 
 /// What a start has found out before its cores recover their shares.
@@ -172,6 +86,8 @@ pub struct LoggedMetadata {
     pub committed: usize,
     /// The topics that this startup restores from quarantine.
     pub restored: Vec<TopicId>,
+    /// When the log got the deletion of each topic.
+    pub deleted_ms: Arc<BTreeMap<TopicId, Timestamp>>,
     /// The fold of the committed records, for the other cores. They share its immutable parts.
     pub image: Option<Arc<Image>>,
 }
@@ -300,7 +216,7 @@ pub fn recover_shard(
         compaction_seed: facts.seeds[2] ^ u64::from(core.0),
     });
     format::admit_last_release(&mut shard, &known);
-    facts.note_last_run(shard, boot, &metadata.restored)
+    facts.note_last_run(shard, boot, &metadata)
 }
 
 /// The records of the metadata log. In a cluster, those after its committed end may be truncated later.
@@ -314,22 +230,30 @@ fn logged_metadata(store: &Store, log: LogId, records: Vec<MetadataRecord>) -> L
         first: first.0 as u64,
         committed: (committed.0 - first.0).max(0) as usize,
         records: Arc::new(records),
-        restored: Vec::new(),
-        image: None,
+        ..LoggedMetadata::default()
     }
 }
 
 impl BootFacts<'_> {
-    /// Tells a new shard what it cannot trust after the last run, or in the `restored` topics.
+    /// Tells a new shard what it cannot trust after the last run, or in the restored topics.
     fn note_last_run(
         &self,
         mut shard: Shard,
         boot: &mut dyn BootDisk,
-        restored: &[TopicId],
+        metadata: &LoggedMetadata,
     ) -> Result<Shard, String> {
         crate::owners::tiering::defer_writes(&mut shard.core, self.now, self.ledgers);
         crate::owners::erasure::resume_wipe(&mut shard.core, boot);
-        restored_ends::recover(&shard.core, &mut shard.policies.guards, boot, restored)?;
+        restored_ends::recover(
+            &shard.core,
+            &mut shard.policies.guards,
+            boot,
+            &metadata.restored,
+        )?;
+        if self.cluster.is_none() && self.ledgers.stopped_uncleanly() {
+            let groups = shard.coordinators.groups.coordinator();
+            saved_offsets::interrupted::complete(&shard.core, boot, &metadata.deleted_ms, groups);
+        }
         saved_offsets::revive(&shard.core, &mut shard.coordinators.groups, boot)?;
         Ok(shard)
     }
@@ -346,9 +270,13 @@ impl BootFacts<'_> {
             Some(cluster) => self.replay_or_copy(cluster, store, boot),
             None => self.replay_metadata(store, boot),
         };
-        let Replayed { start, records } =
-            replayed.map_err(|why| why.explain(self.cluster.is_some()))?;
+        let Replayed {
+            start,
+            records,
+            deleted_ms,
+        } = replayed.map_err(|why| why.explain(self.cluster.is_some()))?;
         let mut metadata = logged_metadata(store, start.log, records);
+        metadata.deleted_ms = Arc::new(deleted_ms);
         let mut tombstones = Tombstones::default();
         for (offset, record) in metadata.committed() {
             tombstones.note(record, image);
@@ -493,7 +421,8 @@ impl BootFacts<'_> {
         if self.cluster.is_none() {
             lead(store, log);
         }
-        let records = read_metadata(store, boot, log)?;
+        let mut deleted_ms = BTreeMap::new();
+        let records = read_metadata(store, boot, log, &mut deleted_ms)?;
         // No checksum covers the offset of a batch.
         if report.holes.is_empty() && report.log_start.plus(records.len() as i64) != report.end {
             return Err(Unusable::Damaged(
@@ -513,7 +442,11 @@ impl BootFacts<'_> {
             vouches: report.vouch,
             is_copying: false,
         };
-        Ok(Replayed { start, records })
+        Ok(Replayed {
+            start,
+            records,
+            deleted_ms,
+        })
     }
 
     fn quorum(&self) -> Quorum {

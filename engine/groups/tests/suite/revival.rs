@@ -1,7 +1,7 @@
 //! The offsets that return with a restored topic.
 
 use highwater_base::{ErrorCode, TopicId};
-use highwater_groups::{Revival, SavedOffset};
+use highwater_groups::{GroupAnswer, GroupRequest, Revival, SavedOffset};
 
 use crate::harness::{GROUP, World, config};
 
@@ -28,6 +28,20 @@ fn the_host_keeps_saved_offsets_until_they_are_durable() {
     let mut world = world_with_a_revival();
     world.restart();
     assert_eq!(world.revivals.len(), 1, "a crash would lose the write");
+    let fetch = world.send(GroupRequest::FetchOffsets {
+        group: GROUP.into(),
+        member: String::new(),
+        member_epoch: -1,
+        topics: None,
+        require_stable: true,
+    });
+    let GroupAnswer::FetchOffsets(found) = world.answer(fetch) else {
+        panic!("not offsets");
+    };
+    assert_eq!(
+        found.topics[0].1[0].committed.offset, SAVED,
+        "no consumer waits for the write"
+    );
 
     world.fail(ErrorCode::KafkaStorageError);
     assert_eq!(world.revivals.len(), 1, "the disk was full");

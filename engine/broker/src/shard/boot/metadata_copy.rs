@@ -134,7 +134,11 @@ impl BootFacts<'_> {
             is_copying: true,
         };
         let records = Vec::new();
-        Ok(Replayed { start, records })
+        Ok(Replayed {
+            start,
+            records,
+            deleted_ms: Default::default(),
+        })
     }
 
     /// Records what the next process has to doubt in all partitions.

@@ -281,8 +281,7 @@ fn the_first_snapshot_of_a_shortened_log_counts_before_its_commit_is_known() {
         first: 100,
         committed: 1,
         records: records.into(),
-        restored: Vec::new(),
-        image: None,
+        ..LoggedMetadata::default()
     };
 
     let empty = tombstones_of(&[]).0;

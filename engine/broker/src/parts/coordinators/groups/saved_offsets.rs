@@ -4,12 +4,15 @@
 //! moves these files to `restored/{topic id}`. A file stays there until its offsets are durable in their
 //! partition, so a startup after a crash finds it again.
 
+pub mod interrupted;
+
 use std::sync::Arc;
 
 use highwater_base::TopicId;
 use highwater_base::disk::{BootDisk, DiskError};
 use highwater_base::mutants::mutant;
 use highwater_groups::{OFFSETS_TOPIC, Revival, SavedOffset};
+use highwater_store::LogId;
 use serde::{Deserialize, Serialize};
 
 use super::Groups;
@@ -37,19 +40,30 @@ pub fn save(cx: &mut Context<'_>, topic: &Arc<str>, entry: Entry) {
         return;
     }
 
-    let row = |saved: SavedOffset| Row {
+    for (index, offsets) in cx.coordinators.groups.coordinator().offsets_in(topic) {
+        cx.core.store.write_note(
+            path_in(&entry.path(), index),
+            encode(offsets),
+            cx.out.disk(),
+        );
+    }
+}
+
+fn encode(offsets: Vec<SavedOffset>) -> Vec<u8> {
+    let rows = offsets.into_iter().map(|saved| Row {
         group: saved.group.to_string(),
         partition: saved.partition,
         offset: saved.offset,
         metadata: saved.metadata.to_string(),
-    };
-    for (index, offsets) in cx.coordinators.groups.coordinator().offsets_in(topic) {
-        let rows: Vec<Row> = offsets.into_iter().map(row).collect();
-        let bytes = serde_json::to_vec(&rows).expect("names and numbers are JSON");
-        cx.core
-            .store
-            .write_note(path_in(&entry.path(), index), bytes, cx.out.disk());
-    }
+    });
+    serde_json::to_vec(&rows.collect::<Vec<_>>()).expect("names and numbers are JSON")
+}
+
+/// This core's partitions of `__consumer_offsets`.
+fn offsets_logs(core: &Core) -> impl Iterator<Item = (u32, LogId)> {
+    let topic = core.image.topic_by_name(OFFSETS_TOPIC);
+    let here = topic.and_then(|topic| core.table.by_id(topic.id));
+    here.into_iter().flat_map(|it| it.local_logs())
 }
 
 fn path_in(directory: &str, index: u32) -> String {
@@ -90,10 +104,6 @@ pub fn put_back(disk: &mut dyn BootDisk, entry: Entry) -> Result<(), DiskError> 
 /// # Errors
 /// A message that names the path. Without its offsets, a group would repeat or skip the whole topic.
 pub fn revive(core: &Core, groups: &mut Groups, disk: &dyn BootDisk) -> Result<(), String> {
-    let offsets_topic = core.image.topic_by_name(OFFSETS_TOPIC);
-    let Some(offsets_topic) = offsets_topic.and_then(|topic| core.table.by_id(topic.id)) else {
-        return Ok(());
-    };
     let listed = match disk.list(RESTORED_DIRECTORY) {
         Err(DiskError::NotFound) => return Ok(()),
         other => other.map_err(|error| format!("{RESTORED_DIRECTORY}: {error}"))?,
@@ -106,7 +116,7 @@ pub fn revive(core: &Core, groups: &mut Groups, disk: &dyn BootDisk) -> Result<(
         let directory = directory_of(topic.id);
         let files = files(disk, &directory).map_err(|error| format!("{directory}: {error}"))?;
         for (index, size_bytes) in files {
-            if offsets_topic.local_logs().all(|(local, _)| local != index) {
+            if offsets_logs(core).all(|(local, _)| local != index) {
                 continue;
             }
 
