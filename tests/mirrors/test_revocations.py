@@ -191,6 +191,8 @@ def test_no_revoked_right_of_a_switched_application_opens_a_copy(args):
         command(east, "topic", "create", "order-log", "invoices")
         grant(east, "wide", "--topic=order", "--prefixed")
         grant(east, "narrow", "--topic=inv", "--prefixed")
+        grant(east, "Group:clerks", "--topic=invoices")
+        command(east, "role", "add", "clerks", "bob")
         grant(east, "Group:desk", "--topic=*", "--transactional-id=desk")
         grant(east, "Group:desk", "--topic=invoices", "--deny")
         command(east, "role", "add", "desk", "ann")
@@ -202,14 +204,18 @@ def test_no_revoked_right_of_a_switched_application_opens_a_copy(args):
             for user in ("wide", "narrow"):
                 revoke(east, user)
             command(east, "role", "remove", "desk", "ann", "--yes")
+            command(east, "role", "remove", "clerks", "bob", "--yes")
         kept = ("desk:*", "desk:desk", "-desk:invoices", "wide:order-log", "ann:order-log",
-                "ann:invoices", "-ann:invoices", "ann:desk")
-        gets(west, *kept, "narrow:inv+")
-        mirror.shows("User:narrow Read on Topic inv*")
+                "ann:invoices", "-ann:invoices", "ann:desk", "narrow:invoices", "clerks:invoices")
+        gets(west, *kept)
+        mirror.shows("User:bob in Group:clerks")
         assert "User:ann" not in command(west, "role", "list")
 
-        command(east, "topic", "create", "inventory")
-        gets(west, *kept, "narrow:invoices")
+        with while_down(west):
+            grant(east, "Group:clerks")
+        until(lambda: "clerks:orders" in acls(west), "the role's new right is copied", 60)
+        assert "User:bob" not in command(west, "role", "list")
+        assert acls(west) == {*kept, "clerks:orders", "bob:invoices"}
 
 
 @pytest.mark.middle

@@ -235,7 +235,7 @@ impl<R: Runtime> Sites<R> {
         let mut wanted = round.wanted(&scope)?;
         let denials = round.missing(&wanted, Permission::Deny);
         self.create_acls(&mut round, &denials).await?;
-        self.revoke_members(&mut round).await?;
+        self.revoke_members(&mut round, &wanted).await?;
 
         self.copy_members(&mut round, &scope, &mut wanted).await?;
         for permission in [Permission::Deny, Permission::Allow] {

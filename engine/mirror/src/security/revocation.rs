@@ -65,11 +65,12 @@ impl Round {
     }
 
     /// The copied members that the source's roles lack, except those that stay for a switched application.
-    fn revoked_members(&mut self) -> Vec<Membership> {
+    /// `wanted` has the ACLs that the round is about to create.
+    fn revoked_members(&mut self, wanted: &BTreeSet<Acl>) -> Vec<Membership> {
         let opening = self
             .ours
             .acls
-            .iter()
+            .union(wanted)
             .filter(|acl| self.switched.opens_a_copy(acl));
         let with_copies: BTreeSet<_> = opening.map(|acl| &acl.principal).collect();
 
@@ -274,8 +275,12 @@ impl<R: Runtime> Sites<R> {
         self.delete_acls(round, &wide).await
     }
 
-    pub(super) async fn revoke_members(&self, round: &mut Round) -> Result<(), MirrorError> {
-        let revoked = round.revoked_members();
+    pub(super) async fn revoke_members(
+        &self,
+        round: &mut Round,
+        wanted: &BTreeSet<Acl>,
+    ) -> Result<(), MirrorError> {
+        let revoked = round.revoked_members(wanted);
         if revoked.is_empty() {
             return Ok(());
         }

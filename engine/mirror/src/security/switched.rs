@@ -77,9 +77,13 @@ impl Switched {
         }
     }
 
-    /// Whether an ACL permits something on a topic that is still being copied.
+    /// Whether an ACL permits something on a topic that is still being copied. A prefix or a wildcard
+    /// counts too, because the mirror may begin to copy a new topic under it at any time.
     pub fn opens_a_copy(&self, acl: &Acl) -> bool {
-        acl.permission == Permission::Allow && covers_any(acl, &self.copied) && !mutant("I76")
+        let is_wide = acl.resource_type == ResourceType::Topic && prefix_of(acl).is_some();
+        acl.permission == Permission::Allow
+            && (is_wide || covers_any(acl, &self.copied))
+            && !mutant("I76")
     }
 
     /// The parts of some permissions that an application may need, and that open no copy.
