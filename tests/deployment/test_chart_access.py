@@ -63,6 +63,13 @@ def test_an_upgrade_that_omits_a_protection_is_rejected(api, directory):
         apply(api, name, f"{kept},removeSettings={{ops_console}}")
         assert not [it for it in arguments(api, name) if "ops_console" in it or "num_part" in it]
 
+    for number, (key, value) in enumerate({
+        "topic.remote.storage.enable": "true", "connections_max_reauth_ms": "60000",
+        "bucket.old.tier_url": "s3://old",
+    }.items()):
+        apply(api, f"other-{number}", "config." + key.replace(".", r"\.") + f"={value}")
+        assert f"{key}." in apply(api, f"other-{number}", code=1)
+
     internal = "networking.gke.io/load-balancer-type"
     apply(api, "secure", f"{SECURE},security.admin=root,external.sourceRanges={{10.0.0.0/8}}",
           f'--set-json=external.annotations={{"{internal}": "Internal"}}')

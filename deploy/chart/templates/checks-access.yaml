@@ -18,7 +18,7 @@
 {{- end }}
 
 {{- /* A node of an earlier release has not stored these settings, and no node stores all of them. */}}
-{{- $protects := "retention|cleanup|cleaner|compaction|expiration|insync|replication_factor|^(listen|tier|tls|peer|ops|oauth|issuer|kerberos|authorization|super|audit)" }}
+{{- $protects := "retention|cleanup|cleaner|compaction|expiration|insync|replication_factor|remote_|timestamp_type|reauth|^(listen|tier|bucket|tls|peer|ops|oauth|issuer|kerberos|authorization|super|audit)" }}
 {{- $omitted := list }}
 {{- $installed := include "highwater.installed" . | fromJson }}
 {{- range dig "spec" "template" "spec" "containers" list $installed }}
