@@ -288,7 +288,7 @@ impl Elector {
         }
         self.owes = None;
         // The time of this node's own write does not count against the election.
-        self.tried_at_ns = now_ns;
+        let write_ns = now_ns.saturating_sub(std::mem::replace(&mut self.tried_at_ns, now_ns));
         let (term, in_doubt) = (vote.term, self.in_doubt);
         match vote.candidate {
             Some(candidate) if candidate != self.me => {
@@ -296,6 +296,8 @@ impl Elector {
             }
             // Unless other voters have ended that.
             Some(_) if matches!(self.stage, Stage::Candidate(_)) => {
+                // The drives of the other voters may be just as slow.
+                self.timeout_ns += write_ns.min(self.timing.election_ns << DOUBLINGS_MAX);
                 let stand = Ballot::RequestVote {
                     term,
                     position,
@@ -452,7 +454,7 @@ impl Elector {
             {
                 out.push(Choice::Send(from, Ballot::Abstains { term }));
             }
-            // Two slow voters would otherwise each end the other's election while they write their own votes.
+            // Two slow voters would otherwise keep ending each other's elections during their writes.
             Ballot::RequestPreVote { .. } if self.owes.is_some() && !mutant("P60") => {}
             Ballot::RequestPreVote {
                 term,
