@@ -14,7 +14,6 @@ from kit.machine import run
 from kit.messages import call
 from kit.procedures import command, wait_until_whole
 from kit.protocol import Error
-from kit.waiting import until
 from power_cuts import disks
 from suite import needs
 from tail.slow_device import slow_volume
@@ -65,7 +64,7 @@ def test_voters_on_slow_drives_elect_leaders(args, directory, slowed):
 
 def test_a_change_ends_by_its_timeout_at_a_frozen_controller(args, directory):
     def create(link, name):
-        topic = {"name": name, "num_partitions": 1, "replication_factor": 3}
+        topic = {"name": name, "num_partitions": 1, "replication_factor": 1}
         return call(link, "CreateTopics", 5, topics=[topic], timeout_ms=1)["topics"][0]
 
     with (on_slow_drives(args, directory) as (cluster, controller, drives),
@@ -75,9 +74,10 @@ def test_a_change_ends_by_its_timeout_at_a_frozen_controller(args, directory):
         assert result["error_code"] == Error.REQUEST_TIMED_OUT, result
 
         other = next(node for node in cluster.nodes.values() if node is not cluster[controller])
-        commands.output(args.binary, "topic", "create", "next", address=other.address)
+        with other.connect(20) as link_to_other:
+            assert create(link_to_other, "next")["error_code"] == Error.NONE
         drives[controller].delay_s = 0
-        until(lambda: "next" in command(cluster[controller], "topic", "list"), "it catches up", 90)
+        wait_until_whole(cluster)
 
 
 def test_a_cluster_starts_after_the_loss_of_all_its_journals(args, directory):

@@ -21,7 +21,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The same for an upload. Sockets and proxies buffer megabytes of it, whose progress nobody reports.
 const UPLOAD_STALL_TIMEOUT: Duration = Duration::from_secs(120);
 const RESPONSE_BYTES_MAX: u64 = 1 << 30;
-/// A body of this size waits a round trip for the store's consent. Smaller ones fit into the socket's buffer.
+/// A body of this size waits a round trip for the store's consent. Sockets buffer smaller ones.
 const AWAITING_BYTES_MIN: usize = 256 << 10;
 
 /// The way to a store.
@@ -108,8 +108,8 @@ impl Http {
             request
                 .headers_mut()
                 .insert(header::CONTENT_LENGTH, len.into());
-            // A store that rejects the headers may close the connection, and a failed write of the body would
-            // hide its response.
+            // A store that rejects the headers may close the connection, and a failed write of the
+            // body would hide its response.
             if len >= AWAITING_BYTES_MIN {
                 let expectation = HeaderValue::from_static("100-continue");
                 request.headers_mut().insert(header::EXPECT, expectation);

@@ -403,13 +403,11 @@ impl Service for Shard {
         if let Some(node) = &mut owners.metadata.node {
             node.tick(&mut cx);
         }
-        owners.metadata.changes.expire(&mut cx);
         owners.replicas.tick(&mut cx);
         owners.bucket.tick(&mut cx);
-        owners
-            .metadata
-            .changes
-            .create_first_user(&mut cx, &mut owners.logins.nonces);
+        let changes = &mut owners.metadata.changes;
+        changes.expire(&mut cx);
+        changes.create_first_user(&mut cx, &mut owners.logins.nonces);
         self.drain(now, out);
     }
 
@@ -437,7 +435,6 @@ impl Service for Shard {
                 .as_ref()
                 .and_then(|it| it.deadline_ns()),
             owners.metadata.changes.deadline_ns(),
-            owners.metadata.changes.loads.deadline_ns(),
             owners.replicas.deadline_ns(),
             owners.routing.deadline_ns(),
             owners.bucket.deadline_ns(core),

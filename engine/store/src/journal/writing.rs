@@ -117,8 +117,8 @@ impl Store {
             for _ in 0..dirty {
                 let log = self.group_commit.dirty.pop().expect("counted just now");
                 let state = &self.logs[log];
-                // No node could start without this log if the journal's device were lost, and all nodes of a
-                // cluster may lose theirs at once.
+                // No node could start without this log if the journal's device were lost, and all
+                // nodes of a cluster may lose theirs at once.
                 let stays_out =
                     state.is_essential && self.config.journal_barrier.is_some() && !mutant("J18");
                 match state.appends_to_journal(share).filter(|_| !stays_out) {

@@ -120,8 +120,8 @@ pub(super) fn why_never_flushed(
         ));
     }
 
-    // The table of mounts leaves out the options in ext4's superblock. The test of flushes may miss them on a
-    // drive that other filesystems keep busy.
+    // The table of mounts leaves out the options in ext4's superblock. The test of flushes may miss them
+    // on a drive that other filesystems keep busy.
     let all_options = kernel
         .proc
         .join("fs/ext4")

@@ -1,7 +1,7 @@
 //! Tests whether a sync reaches the drives, by the kernel's count of the flushes that they have completed.
 //!
-//! A flush that a sync needs completes before the sync returns. So a count that stands still proves that the
-//! sync sent none. A count that grows proves less, because other filesystems may use the same drive.
+//! A flush that a sync needs completes before the sync returns. So a count that stands still proves that
+//! the sync sent none. A count that grows proves less, because other filesystems may use the same drive.
 
 use std::fs::{self, File};
 use std::io;
@@ -34,8 +34,8 @@ fn counters(sys: &Path, device: &Device) -> Option<Vec<PathBuf>> {
     cached
         .map(|(name, _)| {
             let node = fs::canonicalize(sys.join("class/block").join(name)).ok()?;
-            // A partition has no count of its own. Neither has a device without a request queue, such as the
-            // head of an NVMe namespace with several paths.
+            // A partition has no count of its own. Neither has a device without a request queue, such
+            // as the head of an NVMe namespace with several paths.
             let disk = node.ancestors().take(2).find(|it| it.join("mq").is_dir())?;
             Some(disk.join("stat"))
         })
@@ -82,8 +82,8 @@ pub(super) fn why_none_arrive(sys: &Path, device: &Device, directory: &Path) -> 
 
     (missed.ok()? > SYNCS / 2).then(|| {
         format!(
-            "a sync in {} does not flush the cache of {}; turn barriers on in the filesystem (for ext4 also \
-             in its superblock, with `tune2fs -o ^nobarrier`) and in each layer below it",
+            "a sync in {} does not flush the cache of {}; turn barriers on in the filesystem (for ext4 \
+             also in its superblock, with `tune2fs -o ^nobarrier`) and in each layer below it",
             directory.display(),
             device.name
         )

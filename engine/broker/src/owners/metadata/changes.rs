@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use highwater_base::mutants::mutant;
+use highwater_base::time::earliest;
 use highwater_base::{ErrorCode, Now, Offset};
 use highwater_meta::METADATA_LEADER;
 use highwater_meta::change::{
@@ -32,7 +33,7 @@ const FIRST_USER_RETRY_MS: u64 = 1000;
 const TIMEOUT_MS_DEFAULT: u64 = 30_000;
 /// A change that finds no controller fails a second sooner, with a message that says so.
 const TIMEOUT_MS_MIN: u64 = forwarding::TIMEOUT_MS + 1000;
-const TIMED_OUT: &str = "the change was not confirmed within the request's timeout, and may still be applied; \
+const TIMED_OUT: &str = "the change was not confirmed in time, and may still be applied; \
      check before retrying, and see `highwater cluster status` for a stalled disk";
 
 /// How a client learns of the outcome of its change.
@@ -197,7 +198,10 @@ impl Changes {
     }
 
     pub(crate) fn deadline_ns(&self) -> Option<u64> {
-        self.deadlines.first().map(|(at_ns, _)| *at_ns)
+        earliest([
+            self.deadlines.first().map(|(at_ns, _)| *at_ns),
+            self.loads.deadline_ns(),
+        ])
     }
 
     /// Responds to the clients whose timeouts have passed. Their tickets stay until the outcomes arrive.
