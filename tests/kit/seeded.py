@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import signal
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -29,9 +30,9 @@ class Node(Server):
     def has_joined(self) -> bool:
         return any("ready on" in line for line in self.log)
 
-    def refusal(self) -> str:
-        """The message of a node that has to exit without serving."""
-        assert self.process.wait(JOIN_S) == 1
+    def refusal(self, has_started: bool = False) -> str:
+        """The message of a node that has to end without serving. Running cores end by an abort."""
+        assert self.process.wait(JOIN_S) == (-signal.SIGABRT if has_started else 1)
         self.output.finish()
         assert not self.has_joined(), self.output.tail()
         return next(line for line in reversed(self.log) if line.startswith("highwater: "))

@@ -88,8 +88,9 @@ def test_a_node_joins_only_with_the_protections_of_the_others(args: Namespace, p
             commands.output(args.binary, "topic", "create", f"t{node}", address=nodes[node].address)
         assert "peer-port-open" not in cluster.critical()
 
-        assert "allow_anonymous" in nodes.begin(4, audit).refusal()
-        assert "audit_log_file" in nodes.begin(4, *cluster.logins(4), OPEN_ON_PURPOSE).refusal()
+        assert "allow_anonymous" in nodes.begin(4, audit).refusal(has_started=True)
+        without_audit = nodes.begin(4, *cluster.logins(4), OPEN_ON_PURPOSE)
+        assert "audit_log_file" in without_audit.refusal()
         nodes.begin(4, *cluster.logins(4), OPEN_ON_PURPOSE, "--set=audit_log_file=")
         nodes[4].logs("ready on")
         assert cluster.members() == [1, 2, 3, 4]
@@ -102,12 +103,12 @@ def test_a_founder_without_logins_never_serves(args: Namespace, path: Path, foun
     with cluster.nodes as nodes:
         for node in NODES:
             nodes.begin(node, OPEN_ON_PURPOSE, *(() if node == founder else cluster.logins(node)))
-        assert "allow_anonymous" in nodes[founder].refusal()
+        assert "allow_anonymous" in nodes[founder].refusal(has_started=True)
         for node in set(NODES) - {founder}:
             nodes[node].logs("ready on")
 
         # The founder may have registered and published its settings, but has not served.
-        assert "allow_anonymous" in nodes.begin(founder, OPEN_ON_PURPOSE).refusal()
+        assert "allow_anonymous" in nodes.begin(founder, OPEN_ON_PURPOSE).refusal(has_started=True)
         nodes.begin(founder, OPEN_ON_PURPOSE, *cluster.logins(founder)).logs("ready on")
 
 

@@ -36,7 +36,10 @@ pub(super) fn claim_bucket(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let request = arrived.decode(ClaimBucketRequest::parse)?;
-    if !request.counts_losses && !mutant("O84") {
+    // Other users get their denial below.
+    let is_permitted =
+        || check_operator(cx.core.access(&arrived.request), "the use of a bucket").is_ok();
+    if !request.counts_losses && is_permitted() && !mutant("O84") {
         let response = ClaimBucketResponse {
             error_code: ErrorCode::PolicyViolation.code(),
             error_message: Some(
