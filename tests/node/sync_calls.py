@@ -31,7 +31,7 @@ NAMES = {
     "rmdir",
 }
 # Nothing rests on these.
-FREE_NAMES = re.compile(r"/(lock|reserve|\.direct-io-probe-\d+)$")
+FREE_NAMES = re.compile(r"/(lock|reserve|console-token|\.direct-io-probe-\d+)$")
 TRACER_ENDS_SECONDS_MAX = 30
 
 
