@@ -257,6 +257,37 @@ fn failed_elections_get_longer_until_there_is_a_leader() {
     assert!(elector.deadline_ns() < now_ns + 2 * election_ns);
 }
 
+#[test]
+fn a_voter_grants_no_pre_vote_while_it_writes_a_vote() {
+    let mut elector = elector(NodeId(1), &[1, 2, 3], Epoch(1));
+    let (now_ns, position, voters) = (1 << 40, Position::default(), elector.voters().version);
+    let grants_pre_vote = |elector: &mut Elector| {
+        let (term, mut out) = (Epoch(3), Vec::new());
+        let ask = Ballot::RequestPreVote {
+            term,
+            position,
+            voters,
+        };
+        elector.receive(now_ns, NodeId(3), ask, position, &mut out);
+        matches!(out[..], [Choice::Send(_, Ballot::PreVoted { .. })])
+    };
+
+    let (term, mut out) = (Epoch(2), Vec::new());
+    let stand = Ballot::RequestVote {
+        term,
+        position,
+        voters,
+    };
+    elector.receive(now_ns, NodeId(2), stand, position, &mut out);
+    let Some(Choice::Persist(state)) = out.pop() else {
+        panic!("it does not vote: {out:?}");
+    };
+    assert!(!grants_pre_vote(&mut elector));
+
+    elector.persisted(now_ns, &state, position, &mut out);
+    assert!(grants_pre_vote(&mut elector));
+}
+
 /// When one of the nodes 1 and 2 leads, if each needs its `write_ns` for a vote. Node 3 is dead.
 fn time_of_election(write_ns: [u64; 2], seed: u64) -> Option<u64> {
     let position = Position::default();
