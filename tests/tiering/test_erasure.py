@@ -183,6 +183,23 @@ def test_a_purge_names_a_segment_that_retention_has_divided(args: Namespace, pat
         assert "a segment has the deleted offsets 0 to 0" in said, said
 
 
+@pytest.mark.middle
+def test_a_purge_names_a_batch_that_was_divided_before_its_upload(
+    args: Namespace, path: Path
+) -> None:
+    with running(args, path / "data", sets=with_bucket(path)) as broker:
+        command(broker, "topic", "create", "people", "-p1")
+        with broker.connect() as link:
+            assert kafka.produce(link, "people", record_batch([SECRET.encode(), b"stays"]))[0] == 0
+        command(broker, "topic", "delete-records", "people", "--before=1", "--yes")
+        command(broker, "config", "set", "people", "remote.storage.enable=true",
+                "local.retention.bytes=0")
+        until(lambda: (partitions(broker)[0]["tier"] or {}).get("local_start") == 2, "the upload")
+
+        said = command(broker, "tier", "purge", "people", "--yes", code=1)
+        assert "its first batch has the deleted offsets 0 to 0" in said, said
+
+
 @pytest.mark.gate
 def test_a_purge_names_those_files_on_three_nodes(args: Namespace, path: Path) -> None:
     with Cluster(args.binary, path, sets=with_bucket(path)) as cluster:

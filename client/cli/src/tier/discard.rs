@@ -1,9 +1,10 @@
 //! `highwater tier purge` and `highwater tier accept-loss`, by which an operator gives records up.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 
 use clap::Args;
-use highwater_client::calls::{AcceptBucketLoss, OffsetSpec, PurgeBucket, TierState};
+use highwater_base::BatchHeader;
+use highwater_client::calls::{AcceptBucketLoss, FetchBatches, OffsetSpec, PurgeBucket, TierState};
 use highwater_client::driver::on_tokio::Client;
 use serde_json::json;
 
@@ -12,7 +13,7 @@ use crate::CommandError;
 use crate::arguments::Common;
 use crate::confirmation::{Confirmation, some_of};
 use crate::erasure::{FoundCopy, Nodes, Place, count_of, set_aside};
-use crate::offsets::{all_offsets, chosen_partitions};
+use crate::offsets::{chosen_partitions, offset_ranges};
 use crate::output::{line, print_either};
 use crate::topic::compaction;
 use crate::topic::tiers::{amount, count};
@@ -88,8 +89,14 @@ pub(super) async fn purge(arguments: &PurgeArguments) -> Result<(), CommandError
     change(&client, &call(true)).await?;
 
     let mut nodes = Nodes::new(arguments.topic.clone());
+    let mut divided = Vec::new();
     if let Some(topic) = &arguments.topic {
-        nodes.request.log_starts = log_starts(&client, topic).await?;
+        let partitions = chosen_partitions(&client, topic, &[]).await?;
+        let ranges = offset_ranges(&client, topic, &partitions, OffsetSpec::End).await?;
+        for (partition, offsets) in partitions.into_iter().zip(ranges) {
+            nodes.request.log_starts.insert(partition, offsets.start);
+            divided.extend(divided_batch(&client, topic, partition, offsets).await?);
+        }
     }
 
     // Copies that may be the last ones of a live topic's records are not what the topic has dropped.
@@ -117,7 +124,7 @@ pub(super) async fn purge(arguments: &PurgeArguments) -> Result<(), CommandError
     if !copies.is_empty() {
         action += &format!(", and {} in the nodes' quarantine", count_of(&copies));
     }
-    if !nodes.shared.is_empty() {
+    if !nodes.shared.is_empty() || !divided.is_empty() {
         action += ", except for those that share a file with live records";
     }
 
@@ -129,14 +136,51 @@ pub(super) async fn purge(arguments: &PurgeArguments) -> Result<(), CommandError
     if is_done {
         purge_nodes(&client, &mut nodes).await?;
     }
-    check_shared_files(&nodes.shared)
+    check_shared_files(&[nodes.shared, divided].concat())
 }
 
-/// The first offset that each partition serves.
-async fn log_starts(client: &Client, topic: &str) -> Result<BTreeMap<i32, i64>, CommandError> {
-    let partitions = chosen_partitions(client, topic, &[]).await?;
-    let starts = all_offsets(client, topic, &partitions, OffsetSpec::Beginning).await?;
-    Ok(partitions.into_iter().zip(starts).collect())
+/// The first batch of a partition that serves `offsets`, if it has deleted records too. Only the batch
+/// itself shows that if it was uploaded after the deletion.
+async fn divided_batch(
+    client: &Client,
+    topic: &str,
+    partition: i32,
+    offsets: Range<i64>,
+) -> Result<Option<FoundCopy>, CommandError> {
+    if offsets.start == 0 || offsets.is_empty() {
+        return Ok(None);
+    }
+
+    let fetch = FetchBatches {
+        topic,
+        partition,
+        offset: offsets.start,
+        bytes_max: 1,
+    };
+    let deadline_ns = client.now().plus_ms(WAIT_MS);
+    let header = loop {
+        // A fetch from the bucket is empty until the leader has downloaded the batch.
+        let bytes = client.call_leader(topic, partition, &fetch).await?;
+        if let Ok(header) = BatchHeader::parse(&bytes) {
+            break header;
+        }
+        if client.now().reached(deadline_ns) {
+            return Err(CommandError::Failed(format!(
+                "nothing was purged, because the first batch of partition {partition} cannot be read; \
+                 `highwater topic describe` shows why"
+            )));
+        }
+    };
+
+    let detail = format!(
+        "its first batch has the deleted offsets {} to {}",
+        header.base_offset,
+        offsets.start - 1
+    );
+    Ok((header.base_offset < offsets.start).then(|| FoundCopy {
+        partition: Some(partition),
+        ..FoundCopy::new(Place::SharedFile, detail)
+    }))
 }
 
 /// Fails if deleted records stay in files that the topic still needs.
