@@ -1,6 +1,6 @@
 //! Tests whether a sync reaches the drives, by the kernel's count of the flushes that they have completed.
 //!
-//! A flush that a sync needs completes before the sync returns. So a count that stands still proves that
+//! A flush that a sync needs completes before the sync returns. So an unchanged count proves that
 //! the sync sent none. A count that grows proves less, because other filesystems may use the same drive.
 
 use std::fs::{self, File};
