@@ -3,7 +3,7 @@
 //!
 //! A failed assertion ends the whole test process: the reactor aborts on any panic, by design.
 
-#![allow(dead_code)] // Each test file uses its own part of this.
+#![allow(dead_code)] // Each test program uses its own part of this.
 
 pub mod disk;
 pub mod peers;

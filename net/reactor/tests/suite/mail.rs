@@ -1,16 +1,14 @@
 //! Messages between cores arrive once and in order, also when there are more at once than a mailbox
 //! holds, and when both sides are full at the same time.
 
-mod support;
-
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Barrier};
 
+use crate::support::{Node, Script, answer, heard};
 use highwater_base::CoreId;
 use highwater_base::limits::MAILBOX_MESSAGES_MAX;
 use highwater_port::{ConnectionId, Frame, FrameVerdict, Outbox};
 use highwater_reactor::Idle;
-use support::{Node, Script, answer, heard};
 
 const CORES: usize = 2;
 

@@ -1,14 +1,12 @@
 //! SIGTERM reaches every core's service; once each has stopped, the reactor ends: every connection
 //! is closed, behind what was queued on it, and no core's thread is left (it joins them).
 
-mod support;
-
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use crate::support::{Client, Node, Script, answer, framed, heard, pattern};
 use highwater_base::CoreId;
 use highwater_port::{ConnectionId, Frame, FrameVerdict, Outbox};
 use highwater_reactor::{HeldAddresses, Idle, ReactorError, run};
-use support::{Client, Node, Script, answer, framed, heard, pattern};
 
 const CORES: usize = 3;
 
@@ -143,14 +141,14 @@ fn a_service_that_cannot_be_made_is_an_error() {
         cores: 2,
         ..Default::default()
     };
-    let make = |core: CoreId| -> Result<support::Scripted<support::Echo>, String> {
+    let make = |core: CoreId| -> Result<crate::support::Scripted<crate::support::Echo>, String> {
         match core.0 {
-            0 => Ok(support::Scripted(support::Echo)),
+            0 => Ok(crate::support::Scripted(crate::support::Echo)),
             _ => Err("no room".to_string()),
         }
     };
     // Signals stay blocked in the thread that called it, so it has one of its own.
-    let thread = support::aside(move || {
+    let thread = crate::support::aside(move || {
         run(config, HeldAddresses::default(), make, |_, _| {
             panic!("not ready")
         })

@@ -1,15 +1,13 @@
 //! A paused connection delivers nothing until it is resumed, and then everything, in order; too
 //! many queued answers hold a connection back the same way.
 
-mod support;
-
 use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use crate::support::{Client, Node, Script, answer, framed, heard, pattern};
 use highwater_port::{CloseKind, CloseReason, ConnectionId, Frame, FrameVerdict, Outbox};
-use support::{Client, Node, Script, answer, framed, heard, pattern};
 
 /// Echoes; `pause` pauses its own connection, `resume` resumes the one that was paused last.
 #[derive(Default)]

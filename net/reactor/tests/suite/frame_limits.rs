@@ -1,14 +1,12 @@
 //! A length that is not allowed ends its connection with a reason, and only that one; a verdict to
 //! close lets the answer leave first.
 
-mod support;
-
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use crate::support::{Node, Script, Setup, answer, framed, heard, pattern};
 use highwater_base::CoreId;
 use highwater_port::{CloseReason, ConnectionId, Frame, FrameVerdict, Outbox};
-use support::{Node, Script, Setup, answer, framed, heard, pattern};
 
 const FRAME_BYTES_MAX: usize = 100_000;
 

@@ -1,14 +1,12 @@
 //! Clients and peers have bounds of their own: neither takes places or memory that the other needs,
 //! and what is counted of clients is theirs alone.
 
-mod support;
-
 use std::io::ErrorKind;
 
+use crate::support::peers::{Event, Peer};
+use crate::support::{Client, Echo, Node, Setup, framed, listener, pattern};
 use highwater_port::ConnectionClass;
 use highwater_reactor::{Deal, ListenerConfig};
-use support::peers::{Event, Peer};
-use support::{Client, Echo, Node, Setup, framed, listener, pattern};
 
 const FRAME_BYTES_MAX: usize = 1_000_000;
 /// The peers' listener, behind the clients' two of a node with one core.

@@ -1,8 +1,6 @@
 //! Answers of memory and file ranges arrive byte for byte, with slow readers too, and whatever
 //! becomes of the file while its range is queued; a client that leaves keeps no file open.
 
-mod support;
-
 use std::fs;
 use std::io::Read;
 use std::os::fd::AsRawFd;
@@ -10,13 +8,13 @@ use std::os::unix::fs::FileExt;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use crate::support::disk::attach;
+use crate::support::{Client, Node, Script, answer, heard, pattern, request_disk};
 use highwater_base::batch_verifier::ExpectedBatches;
 use highwater_base::crc::crc32c;
 use highwater_base::disk::{DiskCompletion, DiskOperation, FileId};
 use highwater_base::{Epoch, Offset};
 use highwater_port::{CloseReason, ConnectionId, Frame, FrameVerdict, Outbox, SendPiece};
-use support::disk::attach;
-use support::{Client, Node, Script, answer, heard, pattern, request_disk};
 
 /// Well beyond what the sockets of a connection hold.
 const FILE_BYTES: usize = 32 * 1024 * 1024;

@@ -5,20 +5,18 @@
 //! Syncs of directories and of what goes through system calls are held to what strace sees by
 //! `tests/node/test_system_calls.py`.
 
-mod support;
-
 use std::fs::{self, File, OpenOptions};
 use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Command;
 
+use crate::support::disk::{BLOCK, Disk, attach, create, rename, write};
+use crate::support::{Node, Script, pattern, request_disk};
 use highwater_base::CoreId;
 use highwater_base::disk::{BootDisk, DiskError, DiskOperation, FileId, WriteClass};
 use highwater_port::{CloseReason, ConnectionId, Frame, FrameVerdict, Outbox, SendPiece};
 use highwater_reactor::{DirectIo, OsBootDisk};
-use support::disk::{BLOCK, Disk, attach, create, rename, write};
-use support::{Node, Script, pattern, request_disk};
 
 /// Flags that a descriptor of `path` has which this process holds.
 fn flags_of_descriptors(path: &Path) -> Vec<i32> {
@@ -264,7 +262,10 @@ fn last_words_of<T: Script>(
     }
     let binary = std::env::current_exe().expect("this test");
     let mut child = Command::new(binary);
-    child.args(["--exact", name, "--nocapture"]).env(CHILD, "1");
+    let name = format!("durability::{name}");
+    child
+        .args(["--exact", &name, "--nocapture"])
+        .env(CHILD, "1");
     let end = child.output().expect("a child");
     assert_eq!(end.status.signal(), Some(libc::SIGABRT), "{end:?}");
     String::from_utf8_lossy(&end.stderr).into_owned()

@@ -1,11 +1,9 @@
 //! A connection moves to another core with the bytes that were received behind the frame that moved
 //! it; nothing is lost, doubled or reordered, however often it moves.
 
-mod support;
-
+use crate::support::{Node, Script, answer, framed, pattern};
 use highwater_base::CoreId;
 use highwater_port::{ConnectionId, Frame, FrameVerdict, Outbox};
-use support::{Node, Script, answer, framed, pattern};
 
 const CORES: usize = 2;
 

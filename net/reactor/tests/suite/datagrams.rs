@@ -1,13 +1,11 @@
 //! Datagrams between nodes: they come with the address of the node that sent them, and one that is
 //! too long, or that the system does not take, is counted and forgotten.
 
-mod support;
-
 use std::net::UdpSocket;
 
+use crate::support::peers::{Event, Peer, Wish};
+use crate::support::{PATIENCE, Setup, any_port, pattern};
 use highwater_port::DATAGRAM_BYTES_MAX;
-use support::peers::{Event, Peer, Wish};
-use support::{PATIENCE, Setup, any_port, pattern};
 
 fn with_datagrams(setup: &mut Setup) {
     setup.has_datagrams = true;

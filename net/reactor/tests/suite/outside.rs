@@ -1,14 +1,12 @@
 //! A thread that is no core writes to cores: its mail arrives once and in order, wakes a core that
 //! sleeps, and comes with the core's gauges.
 
-mod support;
-
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use crate::support::{Node, Script, answer, heard};
 use highwater_base::CoreId;
 use highwater_port::{ConnectionId, CoreGauges, Frame, FrameVerdict, Outbox};
 use highwater_reactor::{Idle, OutsideFull, OutsidePost};
-use support::{Node, Script, answer, heard};
 
 /// Passes on what it hears from outside.
 struct Listens {

@@ -1,10 +1,8 @@
 //! A thread that a host starts beside the cores does not take the signals the reactor obeys: it
 //! would end the process in the middle of a write.
 
-mod support;
-
+use crate::support::aside;
 use highwater_reactor::hold_signals;
-use support::aside;
 
 #[test]
 fn sigterm_waits_for_the_reactor_whatever_other_threads_there_are() {

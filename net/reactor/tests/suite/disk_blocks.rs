@@ -1,12 +1,10 @@
 //! Creating, writing, zeroing and reading: the bytes are on disk and the results are theirs.
 
-mod support;
-
 use std::fs;
 
+use crate::support::disk::{BLOCK, Disk, buffer_of, check_read, create, write};
+use crate::support::{heard, pattern, request_disk};
 use highwater_base::disk::{DiskError, DiskOperation, FileId, WriteClass};
-use support::disk::{BLOCK, Disk, buffer_of, check_read, create, write};
-use support::{heard, pattern, request_disk};
 
 #[test]
 fn create_reserves_and_writes() {

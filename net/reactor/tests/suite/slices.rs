@@ -1,13 +1,11 @@
 //! An urgent request overtakes the work that can wait, however much of that there is.
 
-mod support;
-
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
+use crate::support::{Client, Node, Script, answer, framed};
 use highwater_base::CoreId;
 use highwater_port::{ConnectionId, Frame, FrameVerdict, Outbox};
-use support::{Client, Node, Script, answer, framed};
 
 const STEPS: u8 = 20;
 /// The step during which the urgent request arrives, and one more if the kernel delivers it late.

@@ -1,12 +1,10 @@
 //! A service is called when its deadline comes, however its core idles and however busy it is.
 
-mod support;
-
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use crate::support::{Node, Script, answer, heard};
 use highwater_port::{ConnectionId, Frame, FrameVerdict, Outbox};
 use highwater_reactor::{Idle, now};
-use support::{Node, Script, answer, heard};
 
 /// A frame wants a call of the timer five milliseconds later, which is reported when it comes.
 struct Waits {

@@ -1,12 +1,10 @@
 //! Frames reach the service whole and in order, and answers come back intact: however the bytes are
 //! cut or joined on the way, and on every core.
 
-mod support;
-
+use crate::support::{Client, Echo, Node, Script, answer, framed, pattern};
 use highwater_base::CoreId;
 use highwater_port::{ConnectionId, Frame, FrameVerdict, Outbox, SendPiece};
 use highwater_reactor::Idle;
-use support::{Client, Echo, Node, Script, answer, framed, pattern};
 
 const CORES: usize = 2;
 

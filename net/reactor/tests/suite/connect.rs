@@ -1,15 +1,13 @@
 //! A core connects to other nodes: frames go both ways as on any connection, what fails is reported
 //! with the address and the cause, and nothing waits for an address that does not reply.
 
-mod support;
-
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
+use crate::support::peers::{Event, Peer, Silent, Wish};
+use crate::support::{Echo, Node, any_port, framed, heard, pattern};
 use highwater_port::{ConnectFailure, ConnectionClass};
 use highwater_reactor::now;
-use support::peers::{Event, Peer, Silent, Wish};
-use support::{Echo, Node, any_port, framed, heard, pattern};
 
 /// As many connects as one core may have under way.
 const CONNECTS_MAX: usize = 64;
@@ -48,7 +46,7 @@ fn what_is_sent_on_a_connection_that_was_made_is_drained() {
     peer.wish(Wish::Send(connection, b"hello".to_vec()));
     assert!(matches!(heard(&peer.events), Event::Drained(id) if id == connection));
     let (stream, _) = listener.accept().expect("it is there");
-    let mut client = support::Client(stream);
+    let mut client = crate::support::Client(stream);
     assert_eq!(client.receive(), b"hello");
     // The other end speaks first as well.
     client.send_raw(&[framed(b"one"), framed(b"two")].concat());

@@ -1,15 +1,15 @@
 //! Renaming, removing, truncating and replacing files; and what is not there is an error in a
 //! completion, never a panic.
 
-mod support;
-
 use std::fs;
 use std::rc::Rc;
 
+use crate::support::disk::{
+    BLOCK, Disk, attach, attach_to_be_renamed, check_read, create, rename, write,
+};
+use crate::support::{heard, pattern, request_disk};
 use highwater_base::AlignedBuffer;
 use highwater_base::disk::{DiskError, DiskOperation, FileId};
-use support::disk::{BLOCK, Disk, attach, attach_to_be_renamed, check_read, create, rename, write};
-use support::{heard, pattern, request_disk};
 
 fn remove(path: &str) -> DiskOperation {
     let path = path.to_string();

@@ -1,19 +1,17 @@
 //! One party cannot keep the connections or the memory that another needs.
 
-mod support;
-
 use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use crate::support::{Client, Node, PATIENCE, Script, Setup, answer, framed, heard};
 use highwater_base::CoreId;
 use highwater_port::{
     CloseKind, CloseReason, ConnectionId, Frame, FrameVerdict, Outbox, Principal,
 };
 use highwater_reactor::ListenerSecurity;
 use socket2::{Domain, Socket, Type};
-use support::{Client, Node, PATIENCE, Script, Setup, answer, framed, heard};
 
 const MIB: usize = 1 << 20;
 /// More than the buffers of two sockets take.
@@ -212,7 +210,7 @@ fn a_party_that_reads_gets_responses_beyond_the_budget() {
     let (node, closed) = start(1, |setup| setup.unsent_bytes_max = MIB);
     let readers = [(); 4].map(|()| {
         let client = client(&node, 1);
-        support::aside(move || ask_for_much(client).receive().len())
+        crate::support::aside(move || ask_for_much(client).receive().len())
     });
     assert_eq!(
         readers.map(|it| it.join().expect("it reads")),
