@@ -9,8 +9,10 @@ import os
 import re
 import stat
 import subprocess
+from collections.abc import Sequence
+from pathlib import Path
 
-from power_cuts.kernel import module_bytes, module_name
+from power_cuts.kernel import Kernel, module_bytes, module_name
 
 MODULES = ("virtio_pci", "virtio_net", "virtio_blk", "nvme_tcp")
 STACKED_MODULES = {
@@ -25,7 +27,7 @@ MAKE = {
     "xfs-reflink": "mkfs.xfs -q -f -K -m reflink=1",
 }
 
-INIT = """#!/bin/busybox sh
+BOOT = """#!/bin/busybox sh
 /bin/busybox --install -s /bin
 mkdir -p /proc /sys /dev /tmp /run /data
 mount -t proc proc /proc
@@ -42,7 +44,8 @@ await_disk() {
     for try in $(seq 100); do [ -b $disk ] && return; sleep 0.1; done
     fail "there is no $disk"
 }
-@JOURNAL@
+"""
+INIT = BOOT + """@JOURNAL@
 @DISK@
 await_disk
 device=$disk
@@ -153,24 +156,29 @@ def tool(name):
     raise RuntimeError(f"{name} is missing; scripts/test installs it")
 
 
-def initial_file_system(kernel, binary, setup, drive_port, nvme_name, settings, journal_dir):
-    """The bytes of the archive for one set-up."""
+def base_system(kernel: Kernel, binary: Path, modules: Sequence[str]) -> Archive:
+    """What `BOOT` needs, the broker, and these modules. It has no `init` yet."""
     archive = Archive()
     archive.add_program(tool("busybox"), "bin/busybox")
     archive.add_program(binary, "bin/highwater")
+    files = kernel.files_of([*MODULES, *modules])
+    for path in files:
+        archive.add(f"modules/{module_name(path.name)}", module_bytes(path))
+    order = "\n".join(module_name(path.name) for path in files)
+    archive.add("modules/order", order.encode())
+    return archive
+
+
+def initial_file_system(kernel, binary, setup, drive_port, nvme_name, settings, journal_dir):
+    """The bytes of the archive for one set-up."""
     kind = setup.filesystem.removesuffix("-reflink")
+    archive = base_system(kernel, binary, [*STACKED_MODULES.get(setup.stack, ()), kind])
     archive.add_program(tool(f"mkfs.{kind}"), f"sbin/mkfs.{kind}")
     if setup.stack == "lvm":
         archive.add_program(tool("lvm"), "sbin/lvm")
         archive.add("etc/lvm/lvm.conf", LVM_CONFIGURATION.encode())
     if setup.stack == "luks":
         archive.add_program(tool("cryptsetup"), "sbin/cryptsetup")
-    wanted = [*MODULES, *STACKED_MODULES.get(setup.stack, ()), kind]
-    files = kernel.files_of(wanted)
-    for path in files:
-        archive.add(f"modules/{module_name(path.name)}", module_bytes(path))
-    order = "\n".join(module_name(path.name) for path in files)
-    archive.add("modules/order", order.encode())
     journal = ""
     if setup.has_journal_drive:
         journal = JOURNAL.format(disk=DISKS[setup.drives()[1]], directory=journal_dir)

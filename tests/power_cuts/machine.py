@@ -8,9 +8,11 @@ import os
 import socket
 import subprocess
 import time
+from pathlib import Path
 
 from kit.machine import free_port
 from power_cuts import drive, fuse_file, guest, nvme_tcp
+from power_cuts.kernel import Kernel
 from power_cuts.replay import copy_sparse
 from power_cuts.systems import found_by_doctor
 
@@ -73,6 +75,22 @@ class DriveProcess:
         self.image.unlink()
 
 
+def qemu_command(
+    kernel: Kernel, archive: Path, forwarded: dict[int, int], has_kvm: bool, cores: int
+) -> list[object]:
+    """Without a console and drives. `forwarded` maps our ports to those of the guest."""
+    rules = ",".join(
+        f"hostfwd=tcp:127.0.0.1:{own}-10.0.2.15:{port}" for own, port in forwarded.items()
+    )
+    return [
+        "qemu-system-x86_64", "-accel", "kvm" if has_kvm else "tcg,thread=multi", "-cpu", "max",
+        "-smp", str(cores), "-m", "1024", "-display", "none", "-no-reboot", "-nodefaults",
+        "-kernel", kernel.image, "-initrd", archive,
+        "-append", "console=ttyS0 quiet panic=-1 mitigations=off no_timer_check",
+        "-netdev", f"user,id=net,{rules}", "-device", "virtio-net-pci,netdev=net",
+    ]
+
+
 class BootError(RuntimeError):
     """The machine did not come up."""
 
@@ -94,16 +112,8 @@ class Machine:
         archive.write_bytes(guest.initial_file_system(
             kernel, binary, setup, drive_port, nvme_tcp.NAME, settings, journal_dir
         ))
-        network = f"user,id=net,hostfwd=tcp:127.0.0.1:{self.broker_port}-10.0.2.15:9092"
-        accelerator = "kvm" if setup.kvm else "tcg,thread=multi"
-        command = [
-            "qemu-system-x86_64", "-accel", accelerator, "-cpu", "max", "-smp", str(setup.cores),
-            "-m", "1024", "-display", "none", "-no-reboot", "-nodefaults",
-            "-serial", f"file:{self.console_path}",
-            "-kernel", kernel.image, "-initrd", archive,
-            "-append", "console=ttyS0 quiet panic=-1 mitigations=off no_timer_check",
-            "-netdev", network, "-device", "virtio-net-pci,netdev=net", *disk,
-        ]
+        command = qemu_command(kernel, archive, {self.broker_port: 9092}, setup.kvm, setup.cores)
+        command += ["-serial", f"file:{self.console_path}", *disk]
         self.errors = open(directory / "qemu-errors", "w+")
         self.process = subprocess.Popen(command, stdout=self.errors, stderr=self.errors)
 

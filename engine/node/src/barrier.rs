@@ -32,8 +32,8 @@ pub fn choose(probe: &DiskProbe) -> BarrierChoice {
     if let Some(why) = &probe.moves {
         return each(format!("blocks may move: {why}"));
     }
-    if let Some(why) = &probe.never_flushed {
-        return each(why.clone());
+    if let Some(why) = probe.flushes.why_missing() {
+        return each(why.to_owned());
     }
     let name = &probe.device.name;
     match (probe.device.write_cache, probe.device.fua) {
@@ -95,7 +95,7 @@ pub fn describe(barrier: Barrier) -> &'static str {
 pub(crate) mod tests {
     use std::path::PathBuf;
 
-    use highwater_reactor::{Device, Finding};
+    use highwater_reactor::{CopyOnWrite, Device, Finding, Flushes};
 
     use super::*;
 
@@ -113,7 +113,9 @@ pub(crate) mod tests {
             },
             buffered: None,
             moves: None,
-            never_flushed: None,
+            copy_on_write: CopyOnWrite::Never,
+            flushes: Flushes::Counted(vec!["sda".to_string()]),
+            reserve: Err("of a test".to_string()),
             logs_file_times: false,
         }
     }
@@ -156,7 +158,7 @@ pub(crate) mod tests {
             };
             assert_eq!(choose(&moves).barrier, Barrier::PerWrite);
             let never_flushed = DiskProbe {
-                never_flushed: Some("mounted with nobarrier".to_string()),
+                flushes: Flushes::Missing("mounted with nobarrier".to_string()),
                 ..good
             };
             assert_eq!(choose(&never_flushed).barrier, Barrier::PerWrite);

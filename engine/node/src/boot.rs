@@ -35,8 +35,6 @@ use crate::cpus::CpuChoice;
 use crate::journal_dir::JournalDir;
 use crate::{barrier, configuration, journal_dir, logging, spares};
 
-/// Enough for a startup and for thousands of metadata changes on a full disk.
-const RESERVE_BYTES_MAX: u64 = 32 << 20;
 /// The slice of work that concerns all logs of a core. In a failover, several stages share each turn.
 const LOGS_PER_TURN: usize = 32;
 
@@ -97,7 +95,7 @@ pub struct ShardFactory {
     /// Only in a cluster of several nodes.
     cluster: Option<ClusterStart>,
     direct_io: bool,
-    pub limits: SharedLimits,
+    limits: SharedLimits,
     handoff: MetadataHandoff,
     /// Cores that have recovered their share.
     recovered: AtomicUsize,
@@ -410,11 +408,11 @@ pub(crate) fn reactor_config(
     probe: &DiskProbe,
     journal: &JournalDir,
     cpus: &CpuChoice,
-    limits: &SharedLimits,
+    factory: &ShardFactory,
 ) -> ReactorConfig {
     ReactorConfig {
-        peer_connections_max: limits.peer_capacity,
-        peer_limit: limits.peer_limit.clone(),
+        peer_connections_max: factory.limits.peer_capacity,
+        peer_limit: factory.limits.peer_limit.clone(),
         peer_frame_bytes_max: highwater_peer::FRAME_BYTES_MAX,
         // A machine without power answers nobody; whoever dials it tries again.
         peer_connect_timeout: Duration::from_millis(config.node_timeout_ms as u64) * 5 / 6,
@@ -447,7 +445,9 @@ pub(crate) fn reactor_config(
         connections_per_principal_max: config.connections_per_principal_max,
         connections_per_address_max: config.connections_per_address_max,
         peer_greeting_bytes_max: highwater_peer::GREETING_BYTES_MAX,
-        reserve_bytes_max: RESERVE_BYTES_MAX,
+        reserve_bytes_max: probe.copy_on_write.reserve_bytes_max(),
+        copy_on_write: probe.copy_on_write,
+        volume: factory.identity.volume.clone(),
         open_files_max: config.open_files_max,
         other_descriptors: if !config.has_buckets() {
             0

@@ -4,6 +4,7 @@ mod authorization;
 mod bucket;
 mod build;
 mod device;
+mod durability;
 mod hiccups;
 mod journal;
 mod measure;
@@ -21,6 +22,7 @@ use highwater_port::{MemoryLimit, VolumeSpace};
 use highwater_reactor::{DescriptorBudget, DiskProbe};
 use serde::Serialize;
 
+use self::durability::{check_flushes, check_reserve};
 use crate::cpus::CpuChoice;
 use crate::{barrier, output};
 
@@ -207,18 +209,6 @@ fn judge_space(space: VolumeSpace) -> Check {
     }
 }
 
-/// Whether a flush of a file is one of the device.
-fn check_flushes(probe: &DiskProbe) -> Check {
-    match &probe.never_flushed {
-        None => ok("flushes", "the filesystem flushes the device"),
-        Some(why) => problem(
-            "flushes",
-            why.clone(),
-            "change it as described; `serve` rejects the directory unless allow_no_barrier is set",
-        ),
-    }
-}
-
 fn check_barrier(probe: &DiskProbe) -> Check {
     let choice = barrier::choose(probe);
     let found = format!(
@@ -275,6 +265,10 @@ fn check_disk(data_dir: &Path) -> Vec<Check> {
         check_flushes(&probe),
         check_barrier(&probe),
     ];
+    // The first startup makes the reserve.
+    if data_dir.join("superblock").exists() {
+        checks.push(check_reserve(&probe.reserve));
+    }
     checks.push(check_journal(data_dir));
     if probe.device.rotational {
         checks.push(advice("disk kind", "rotating", "use a solid-state drive"));
@@ -502,7 +496,6 @@ mod tests {
     fn a_filesystem_that_makes_each_write_its_own_barrier_is_reported() {
         let good = barrier::tests::probe(WriteCache::WriteBack, Some(false));
         assert_eq!(check_filesystem(&good).verdict, Verdict::Ok);
-        assert_eq!(check_flushes(&good).verdict, Verdict::Ok);
         let moves = DiskProbe {
             moves: Some("btrfs copies on write".to_string()),
             ..good.clone()
@@ -549,17 +542,6 @@ mod tests {
         let full = judge(1);
         assert_eq!(full.verdict, Verdict::Problem);
         assert!(full.found.contains("producers are rejected"), "{full:?}");
-    }
-
-    #[test]
-    fn a_directory_that_is_never_flushed_is_a_problem() {
-        let probe = DiskProbe {
-            never_flushed: Some("/data is mounted with nobarrier".to_string()),
-            ..barrier::tests::probe(WriteCache::WriteBack, Some(true))
-        };
-        let check = check_flushes(&probe);
-        assert_eq!(check.verdict, Verdict::Problem, "{check:?}");
-        assert!(check.found.contains("nobarrier"), "{check:?}");
     }
 
     #[test]

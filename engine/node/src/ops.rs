@@ -45,12 +45,16 @@ impl Cores for Shards {
 #[must_use]
 pub fn process_figures() -> ProcessFigures {
     let used = highwater_reactor::process_use();
+    let throttling = highwater_reactor::cpu_throttling();
     let drivers = highwater_reactor::drivers_in_use();
     ProcessFigures {
         resident_bytes: used.resident_bytes,
         open_descriptors: used.open_descriptors,
         descriptors_max: used.descriptors_max,
         cpu_seconds: used.cpu_seconds,
+        cpu_periods: throttling.map(|it| it.periods),
+        cpu_throttled_periods: throttling.map(|it| it.throttled_periods),
+        cpu_throttled_seconds: throttling.map(|it| it.throttled_seconds),
         threads: used.threads,
         log_lines_lost: logging::lost_lines(),
         uses_io_uring: drivers.io_uring > 0,

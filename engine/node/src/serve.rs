@@ -82,7 +82,7 @@ pub fn serve(
     let reactor = ReactorConfig {
         pulse,
         security: security.transport,
-        ..boot::reactor_config(&config, &probe, &journal, &cpus, &factory.limits)
+        ..boot::reactor_config(&config, &probe, &journal, &cpus, &factory)
     };
     crate::ops::start_console(&config, security.sso, token.as_ref(), &node, &running)
         .map_err(BootError::of)?;
@@ -158,6 +158,16 @@ fn open_data_dir(
 ) -> Result<(DiskProbe, JournalDir, OsBootDisk, Superblock), BootError> {
     let probe = highwater_reactor::probe_disk(&config.data_dir).map_err(BootError::of)?;
     require_flushes(&probe, config.allow_no_barrier)?;
+    if let Ok(reserve) = &probe.reserve
+        && reserve.held_bytes < reserve.len_bytes
+    {
+        tracing::warn!(
+            reserve.len_bytes,
+            reserve.held_bytes,
+            "the file `reserve` is sparse or shares its blocks, so it would not help on a full disk; \
+             the node allocates it again"
+        );
+    }
     let mut disk = OsBootDisk::new(&config.data_dir, probe.buffered.is_none());
     let superblock = formatting::open_superblock(&mut disk, &config.data_dir, config.node_id)?;
     private_files::restrict_existing(&config.data_dir);
@@ -189,6 +199,7 @@ pub(crate) fn fit_machine(config: &NodeConfig) -> Result<(NodeConfig, CpuChoice)
         highwater_reactor::lock_memory()
             .map_err(|error| BootError(format!("lock_memory is true, but {error}")))?;
     }
+    highwater_reactor::limit_heaps(cores);
     let mut config = fit_memory(config, cores)?;
     // Clients see this path, and do not know where this process was started.
     config.data_dir = std::path::absolute(&config.data_dir).map_err(BootError::of)?;
@@ -379,11 +390,11 @@ fn fit_memory(config: &NodeConfig, cores: usize) -> Result<NodeConfig, BootError
             "there is little memory: these defaults are reduced to fit; keys that are set are kept"
         );
     }
-    describe_memory(&budget, &limit);
+    describe_memory(&budget, &limit, fitted.partition_memory_bytes);
     Ok(fitted)
 }
 
-fn describe_memory(budget: &MemoryBudget, limit: &MemoryLimit) {
+fn describe_memory(budget: &MemoryBudget, limit: &MemoryLimit, partition_bytes: usize) {
     tracing::info!(
         limit_mb = limit.bytes >> 20,
         set_by = %limit.set_by,
@@ -397,6 +408,7 @@ fn describe_memory(budget: &MemoryBudget, limit: &MemoryLimit) {
         write_copies_mb = budget.write_copies_bytes >> 20,
         connections_mb = budget.connections_bytes >> 20,
         groups_mb = budget.groups_bytes >> 20,
+        partitions_mb = partition_bytes >> 20,
         "memory budget"
     );
 }
@@ -417,6 +429,7 @@ fn describe_disk(probe: &DiskProbe) {
         filesystem = %probe.filesystem,
         write_cache = ?probe.device.write_cache,
         fua = ?probe.device.fua,
+        flushes = %probe.flushes,
         barrier = ?choice.barrier,
         because = %choice.because,
         "durability barrier chosen: {}",
@@ -428,7 +441,7 @@ fn describe_disk(probe: &DiskProbe) {
 /// is wanted.
 fn require_flushes(probe: &DiskProbe, allowed: bool) -> Result<(), BootError> {
     describe_disk(probe);
-    match &probe.never_flushed {
+    match probe.flushes.why_missing() {
         None => Ok(()),
         Some(why) if allowed => {
             tracing::warn!(
@@ -466,7 +479,7 @@ fn ready_line(
 
 #[cfg(test)]
 mod tests {
-    use highwater_reactor::WriteCache;
+    use highwater_reactor::{Flushes, WriteCache};
 
     use super::*;
 
@@ -474,7 +487,7 @@ mod tests {
     fn a_directory_that_is_never_flushed_is_refused_with_the_way_out() {
         let mut probe = barrier::tests::probe(WriteCache::WriteBack, Some(false));
         require_flushes(&probe, false).expect("flushes arrive");
-        probe.never_flushed = Some("/data is mounted with nobarrier".to_string());
+        probe.flushes = Flushes::Missing("/data is mounted with nobarrier".to_string());
         let error = require_flushes(&probe, false).expect_err("refused").0;
         assert!(error.contains("/data is mounted with nobarrier"), "{error}");
         assert!(error.contains("set allow_no_barrier = true"), "{error}");

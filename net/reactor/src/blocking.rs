@@ -3,11 +3,16 @@
 //!
 //! Each kind of work has its own: the first records of a new leader wait for a file, and a vote for a small
 //! one, while giving back the blocks of the former segment can take a tenth of a second. Votes also
-//! share no thread and no lock with the index files that thousands of segments may write at once.
+//! share no thread and no lock with the index files that thousands of segments may write at once, and the
+//! segments of the metadata log share no thread with them.
+//!
+//! Each call ends with a sync. One thread would need minutes for those of a failover on a slow drive, so
+//! several run at once, and the filesystem commits their syncs together.
 
 use highwater_base::mutants::mutant;
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
@@ -25,8 +30,8 @@ use crate::config::{DirectIo, ReactorConfig};
 use crate::mailbox::Doorbell;
 use crate::reserve::Reserve;
 
-/// Threads that create segments. The filesystem commits their syncs together.
-const CREATING_THREADS: usize = 8;
+/// The threads for each kind of work that all logs may have at once.
+const THREADS: usize = 8;
 
 /// The directory with second copies of the vote and the superblock.
 const SPARE_DIRECTORY: &str = "spare";
@@ -76,10 +81,22 @@ pub(crate) struct Job {
 #[derive(Clone)]
 pub(crate) struct Helpers {
     creating: Sender<Job>,
-    small_files: Sender<Job>,
+    essential: Sender<Job>,
     node_state: Sender<Job>,
-    tidying: Sender<Job>,
+    small_files: Lanes,
+    tidying: Lanes,
     shared: Arc<Shared>,
+}
+
+/// Threads with a queue each. The jobs of one directory keep their order.
+#[derive(Clone)]
+struct Lanes(Vec<Sender<Job>>);
+
+impl Lanes {
+    fn of(&self, path: &Path) -> &Sender<Job> {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(path.parent());
+        &self.0[hash as usize % self.0.len()]
+    }
 }
 
 /// Where a core sends jobs.
@@ -90,6 +107,10 @@ pub(crate) struct BlockingHandle {
 }
 
 impl BlockingHandle {
+    pub fn reserve(&self) -> &Reserve {
+        &self.helpers.shared.reserve
+    }
+
     pub fn submit(&self, token: DiskToken, task: Task) {
         let helper = match &task {
             Task::WriteWhole { path, .. } if is_node_state(path, &self.helpers.shared.data_dir) => {
@@ -99,10 +120,11 @@ impl BlockingHandle {
                 is_essential: false,
                 ..
             } => &self.helpers.creating,
-            Task::Create { .. } | Task::WriteWhole { .. } => &self.helpers.small_files,
-            Task::Truncate { .. } | Task::Rename { .. } | Task::Remove { .. } => {
-                &self.helpers.tidying
-            }
+            Task::Create { .. } => &self.helpers.essential,
+            Task::WriteWhole { path, .. } => self.helpers.small_files.of(path),
+            Task::Truncate { path, .. }
+            | Task::Rename { from: path, .. }
+            | Task::Remove { path } => self.helpers.tidying.of(path),
         };
         let job = Job {
             token,
@@ -119,21 +141,24 @@ impl BlockingHandle {
 struct Shared {
     /// Keeps a directory from going away while a file is being made in it.
     tree: RwLock<()>,
-    reserve: Reserve,
+    reserve: Arc<Reserve>,
     data_dir: PathBuf,
     direct: DirectIo,
 }
 
 /// Starts the helper threads.
 pub(crate) fn start(config: &ReactorConfig) -> io::Result<Helpers> {
+    let reserve = Reserve::new(
+        &config.data_dir,
+        config.reserve_bytes_max,
+        config.volume.clone(),
+    );
     let shared = Arc::new(Shared {
         tree: RwLock::new(()),
-        reserve: Reserve::new(&config.data_dir, config.reserve_bytes_max),
+        reserve: reserve.start(config.copy_on_write)?,
         data_dir: config.data_dir.clone(),
         direct: config.direct_io,
     });
-    // On a full disk the next segment tries again.
-    let _ = shared.reserve.refill();
     let start_pool = |threads| {
         let (sender, receiver) = channel();
         let jobs = Arc::new(Mutex::new(receiver));
@@ -144,11 +169,18 @@ pub(crate) fn start(config: &ReactorConfig) -> io::Result<Helpers> {
         }
         io::Result::Ok(sender)
     };
+    let start_lanes = || {
+        (0..THREADS)
+            .map(|_| start_pool(1))
+            .collect::<io::Result<_>>()
+            .map(Lanes)
+    };
     Ok(Helpers {
-        creating: start_pool(CREATING_THREADS)?,
-        small_files: start_pool(1)?,
+        creating: start_pool(THREADS)?,
+        essential: start_pool(1)?,
         node_state: start_pool(1)?,
-        tidying: start_pool(1)?,
+        small_files: start_lanes()?,
+        tidying: start_lanes()?,
         shared,
     })
 }
@@ -226,7 +258,7 @@ fn perform(task: &Task, shared: &Shared) -> io::Result<()> {
                 Some(former) if !path.exists() => former,
                 _ => path,
             };
-            truncate(path, *size_bytes)
+            truncate(path, *size_bytes, reserve)
         }
         Task::WriteWhole { path, bytes } => {
             // Only this thread creates such a directory, so one that exists is durable.
@@ -236,17 +268,21 @@ fn perform(task: &Task, shared: &Shared) -> io::Result<()> {
             reserve.run_essential(bytes.len() as u64, || write(path, bytes))
         }
         Task::Rename { from, to } => reserve.run_essential(0, || rename(from, to)),
-        Task::Remove { path } => remove(path),
+        Task::Remove { path } => remove(path, reserve),
     }
 }
 
 /// Cuts a file, which consists of whole blocks afterwards: the rest of the last one is zeros.
-pub(crate) fn truncate(path: &Path, size_bytes: u64) -> io::Result<()> {
+pub(crate) fn truncate(path: &Path, size_bytes: u64, reserve: &Reserve) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
-    file.set_len(size_bytes)?;
-    if !size_bytes.is_multiple_of(BLOCK_BYTES as u64) {
-        file.set_len(size_bytes.next_multiple_of(BLOCK_BYTES as u64))?;
-    }
+    // A filesystem that copies on write needs a new block for those zeros.
+    reserve.run_essential(0, || {
+        file.set_len(size_bytes)?;
+        if !size_bytes.is_multiple_of(BLOCK_BYTES as u64) {
+            file.set_len(size_bytes.next_multiple_of(BLOCK_BYTES as u64))?;
+        }
+        Ok(())
+    })?;
     file.sync_all()
 }
 
@@ -412,12 +448,13 @@ fn has_no_links(error: &io::Error) -> bool {
 }
 
 /// Removes a file or a tree; what is absent already is fine.
-pub(crate) fn remove(path: &Path) -> io::Result<()> {
-    let removed = match fs::symlink_metadata(path) {
+pub(crate) fn remove(path: &Path, reserve: &Reserve) -> io::Result<()> {
+    // A filesystem that copies on write needs new blocks for the directory.
+    let removed = reserve.run_essential(0, || match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),
         Ok(_) => fs::remove_file(path),
         Err(error) => Err(error),
-    };
+    });
     match removed {
         Ok(()) => sync_parent(path),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -467,73 +504,4 @@ pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_filesystem_without_the_flag_replaces_nothing_either() {
-        let name = format!("highwater-move-{}", std::process::id());
-        let root = std::env::temp_dir().join(name);
-        fs::create_dir_all(root.join("directory")).expect("directories");
-        let (old, new) = (root.join("old"), root.join("new"));
-        for (from, to) in [(&old, &new), (&new, &old)] {
-            fs::write(from, "old").expect("a file");
-            move_by_link(from, to).expect("the name is free");
-            assert!(!from.exists() && to.exists());
-            fs::write(from, "other").expect("a file");
-            for taken in [to, &root.join("directory")] {
-                let error = move_by_link(from, taken).expect_err("the name is taken");
-                assert_eq!(error.raw_os_error(), Some(libc::EEXIST));
-            }
-            assert_eq!(fs::read(to).expect("it is there"), b"old");
-            fs::remove_file(from).expect("it is there");
-        }
-        let moved = root.join("moved");
-        move_by_link(&root.join("directory"), &moved).expect("the name is free");
-        let error = move_by_link(&moved, &old).expect_err("the name is taken");
-        assert_eq!(error.raw_os_error(), Some(libc::EEXIST));
-        fs::remove_dir_all(&root).expect("it is there");
-    }
-
-    #[test]
-    fn a_vote_is_written_while_index_files_wait() {
-        let root = std::env::temp_dir().join(format!("highwater-vote-{}", std::process::id()));
-        let config = ReactorConfig {
-            data_dir: root.clone(),
-            ..ReactorConfig::default()
-        };
-        let handle = BlockingHandle {
-            helpers: start(&config).unwrap(),
-            doorbell: Arc::new(Doorbell::new().unwrap()),
-        };
-        let mut done = Vec::new();
-        let mut wait_for = |count| {
-            let deadline_ns = crate::now().plus_ms(30_000);
-            while done.len() < count && !crate::now().reached(deadline_ns) {
-                std::thread::sleep(std::time::Duration::from_millis(1));
-                let mut more = Vec::new();
-                handle.doorbell.take_completions(&mut more);
-                done.extend(
-                    more.iter()
-                        .filter(|it| it.result.is_ok())
-                        .map(|it| it.token.0),
-                );
-            }
-            done.clone()
-        };
-        let removal_of_a_topic = handle.helpers.shared.tree.write();
-        for (token, name) in (0..).zip(["topics/a/0/0.index", "vote", "spare/vote"]) {
-            handle.submit(
-                DiskToken(token),
-                Task::WriteWhole {
-                    path: root.join(name),
-                    bytes: vec![1],
-                },
-            );
-        }
-        assert_eq!(wait_for(2), [1, 2]);
-        drop(removal_of_a_topic);
-        assert_eq!(wait_for(3), [1, 2, 0]);
-        fs::remove_dir_all(&root).unwrap();
-    }
-}
+mod tests;

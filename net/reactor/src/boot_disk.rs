@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use highwater_base::AlignedBuffer;
 use highwater_base::disk::{BootDisk, DirectoryEntry, DiskError};
 use highwater_base::limits::BLOCK_BYTES;
+use highwater_port::VolumeGauge;
 
 use crate::blocking::{self, disk_error};
 use crate::extents;
@@ -33,7 +34,7 @@ impl OsBootDisk {
         OsBootDisk {
             root: root.to_path_buf(),
             direct,
-            reserve: Reserve::new(root, 0),
+            reserve: Reserve::new(root, 0, VolumeGauge::default()),
         }
     }
 
@@ -164,7 +165,11 @@ impl BootDisk for OsBootDisk {
     }
 
     fn truncate(&mut self, path: &str, size_bytes: u64) -> Result<(), DiskError> {
-        sort(blocking::truncate(&self.root.join(path), size_bytes))
+        sort(blocking::truncate(
+            &self.root.join(path),
+            size_bytes,
+            &self.reserve,
+        ))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
@@ -174,7 +179,7 @@ impl BootDisk for OsBootDisk {
     }
 
     fn remove(&mut self, path: &str) -> Result<(), DiskError> {
-        sort(blocking::remove(&self.root.join(path)))
+        sort(blocking::remove(&self.root.join(path), &self.reserve))
     }
 }
 

@@ -15,6 +15,7 @@ use crate::file_io::checked;
 use crate::file_table::Usage;
 use crate::file_threads::FileThreads;
 use crate::opening;
+use crate::reserve::{CopyOnWrite, is_full};
 use crate::stable_write::Piece;
 
 /// A write up to this size holds nothing up, and a small append may be waiting for it.
@@ -87,6 +88,28 @@ impl<'a> BulkWrite<'a> {
         };
         // SAFETY: the disk's workers await their futures, and leak none.
         unsafe { FileThreads::run(write_slices) }.await
+    }
+
+    /// Repeats the write with space from the reserve, if the filesystem has found no blocks to copy it to.
+    /// Such a filesystem rejects the bytes before it takes them, so no earlier write is in doubt. Elsewhere
+    /// the error may be that of a flush, and stands.
+    pub async fn after_failure<S: Service>(
+        &self,
+        core: &Core<S>,
+        file: FileId,
+        usage: Usage,
+        error: io::Error,
+    ) -> io::Result<()> {
+        if !is_full(&error) || core.config.copy_on_write == CopyOnWrite::Never || mutant("R30") {
+            return Err(error);
+        }
+
+        let file = opening::open(core, file, usage).await?;
+        let (fd, reserve) = (file.as_raw_fd(), core.blocking.reserve());
+        let repeat =
+            || reserve.run_overwrite(self.len() as u64, || self.write_range(fd, 0..self.len()));
+        // SAFETY: the disk's workers await their futures, and leak none.
+        unsafe { FileThreads::run(repeat) }.await
     }
 
     fn write_range(&self, fd: RawFd, mut range: Range<usize>) -> io::Result<()> {

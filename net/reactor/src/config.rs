@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use highwater_base::CoreId;
 use highwater_base::limits::DISK_OPERATIONS_MAX;
+use highwater_base::volume::VolumeGauge;
 use highwater_port::ConnectionClass;
 
+use crate::reserve::CopyOnWrite;
 use crate::security::TransportSecurity;
 use crate::topology::CpuPlan;
 use crate::watchdog::Pulse;
@@ -111,6 +113,10 @@ pub struct ReactorConfig {
     pub connections_per_principal_max: usize,
     /// Disk space that is kept for essential writes, and at most a twentieth of the volume.
     pub reserve_bytes_max: u64,
+    /// Whether a write within a file of the data directory may need the reserve.
+    pub copy_on_write: CopyOnWrite,
+    /// Where the services see whether such writes have drawn on it.
+    pub volume: VolumeGauge,
     /// The largest first frame from a peer, which has not identified itself yet.
     pub peer_greeting_bytes_max: usize,
     /// Connections with other nodes of the whole process, whichever side connected; those under way
@@ -174,6 +180,8 @@ impl Default for ReactorConfig {
             connections_per_address_max: usize::MAX,
             connections_per_principal_max: usize::MAX,
             reserve_bytes_max: 0,
+            copy_on_write: CopyOnWrite::Never,
+            volume: VolumeGauge::default(),
             peer_greeting_bytes_max: usize::MAX,
             peer_connections_max: 0,
             peer_limit: Arc::new(AtomicUsize::new(usize::MAX)),

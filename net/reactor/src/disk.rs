@@ -393,7 +393,7 @@ async fn write<S: Service>(
 ) -> io::Result<()> {
     let bulk = || BulkWrite::new(offset, [kept.as_ref(), copied.as_ref()]);
     let has_small_appends = || core.device.has_small_appends(core.last_activity_ns.get());
-    match class {
+    let written = match class {
         WriteClass::Bulk | WriteClass::Pressing if has_small_appends() => {
             bulk().making_way(core, file, usage, class).await
         }
@@ -407,22 +407,27 @@ async fn write<S: Service>(
         // Bulk alone is faster in the ring, and holds up no small append there.
         WriteClass::Urgent | WriteClass::Overwrite | WriteClass::Bulk | WriteClass::Pressing => {
             let file = opening::open(core, file, usage).await?;
-            write_pieces(&file, kept, copied).await
+            write_pieces(&file, kept.as_ref(), copied.as_ref()).await
         }
+    };
+    match written {
+        Ok(()) => Ok(()),
+        Err(error) => bulk().after_failure(core, file, usage, error).await,
     }
 }
 
 /// Writes both pieces at once and ends when both are written.
-async fn write_pieces(file: &File, first: Option<Piece>, second: Option<Piece>) -> io::Result<()> {
+async fn write_pieces(
+    file: &File,
+    first: Option<&Piece>,
+    second: Option<&Piece>,
+) -> io::Result<()> {
     let (first, second) = match (first, second) {
         (Some(first), Some(second)) => (first, second),
-        (Some(one), None) | (None, Some(one)) => return write_all(file, &one).await,
+        (Some(one), None) | (None, Some(one)) => return write_all(file, one).await,
         (None, None) => return Ok(()),
     };
-    let (mut first, mut second) = (
-        pin!(write_all(file, &first)),
-        pin!(write_all(file, &second)),
-    );
+    let (mut first, mut second) = (pin!(write_all(file, first)), pin!(write_all(file, second)));
     let (mut first_end, mut second_end) = (None, None);
     poll_fn(|context| {
         if first_end.is_none()
@@ -531,9 +536,10 @@ async fn zero<S: Service>(
             offset: offset + done,
         };
         let write = BulkWrite::new(piece.offset, [Some(&piece), None]);
-        write
-            .making_way(core, file, Usage::Plain, WriteClass::Bulk)
-            .await?;
+        let written = write.making_way(core, file, Usage::Plain, WriteClass::Bulk);
+        if let Err(error) = written.await {
+            write.after_failure(core, file, Usage::Plain, error).await?;
+        }
         done += chunk as u64;
     }
     // The extents just written become part of the file for good.

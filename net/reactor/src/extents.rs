@@ -6,6 +6,8 @@ use std::os::fd::AsRawFd;
 const FS_IOC_FIEMAP: u32 = 0xC020_660B;
 /// `FIEMAP_EXTENT_LAST` and `FIEMAP_EXTENT_MERGED`. With any other flag, a write may change metadata.
 const HARMLESS_FLAGS: u32 = 0x1 | 0x1000;
+/// `FIEMAP_EXTENT_SHARED`.
+const SHARED_FLAG: u32 = 0x2000;
 
 /// `struct fiemap`, with room for one extent.
 #[repr(C)]
@@ -42,6 +44,14 @@ pub(crate) fn written_bytes(file: &File) -> u64 {
         end = extent.logical + extent.length;
     }
     end
+}
+
+/// The bytes of a file in blocks that a copy or a snapshot has too; 0 if the filesystem has no map of them.
+pub(crate) fn shared_bytes(file: &File) -> u64 {
+    let next = |extent: &Extent| first_extent_from(file, extent.logical + extent.length.max(1));
+    let extents = std::iter::successors(first_extent_from(file, 0), next);
+    let shared = extents.filter(|extent| extent.flags & SHARED_FLAG != 0);
+    shared.map(|extent| extent.length).sum()
 }
 
 fn first_extent_from(file: &File, start: u64) -> Option<Extent> {

@@ -35,6 +35,7 @@ mod arena;
 mod blocking;
 mod boot_disk;
 mod bulk_write;
+mod cgroup;
 mod class;
 mod clock;
 mod closed_output;
@@ -57,6 +58,7 @@ mod file_threads;
 mod file_turns;
 mod gauges;
 mod handshake;
+mod heaps;
 mod idle;
 mod listener;
 mod lock;
@@ -102,11 +104,13 @@ mod writer;
 pub use addresses::HeldAddresses;
 pub use allocations::{CountingAllocator, thread_allocations};
 pub use boot_disk::OsBootDisk;
+pub use cgroup::{CpuThrottling, cpu_throttling};
 pub use clock::{now, random_bytes};
 pub use closed_output::reject_writes_to_closed_output;
 pub use config::{Deal, DirectIo, Idle, IoDriver, ListenerConfig, ReactorConfig};
 pub use descriptors::{DescriptorBudget, TooFewDescriptors, peer_capacity, require_descriptors};
 pub use driver::{DriversInUse, drivers_in_use};
+pub use heaps::limit_heaps;
 pub use libc::O_DIRECT;
 pub use lock::{DirLock, LockError, lock_data_dir, lock_for_inspection};
 pub use locked_memory::{MemoryLockError, lock_memory};
@@ -115,10 +119,11 @@ pub use offload::lower_priority;
 pub use outside::{OUTSIDE_MESSAGES_MAX, OutsideFull, OutsidePost};
 pub use pinning::{ConfinedHelpers, confine_helpers, run_on};
 pub use probe::{
-    DIRECT_IO_PROBE_PREFIX, Device, DiskProbe, Finding, IoUringUnavailable, Mount, ProbeError,
-    WriteCache, check_io_uring, mount_of, probe_disk,
+    DIRECT_IO_PROBE_PREFIX, Device, DiskProbe, Finding, Flushes, IoUringUnavailable, Mount,
+    ProbeError, WriteCache, check_io_uring, mount_of, probe_disk,
 };
 pub use process::{ProcessUse, close_inherited_descriptors, process_use};
+pub use reserve::{CopyOnWrite, ReserveSize};
 pub use runtime::{Ending, ReactorError, hold_signals, run, wait_for_stop};
 pub use security::{ListenerSecurity, PeerSecurity, PeerStep, TransportSecurity};
 pub use topology::{Cpu, CpuPlan, Topology, format_cpu_list, parse_cpu_list};

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use highwater_port::MemoryLimit;
 
+use crate::cgroup;
+
 /// The tightest limit there is; `None` where `/proc` cannot be read.
 #[must_use]
 pub fn memory_limit() -> Option<MemoryLimit> {
@@ -39,32 +41,11 @@ const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_by
 
 /// Limits of the process's own group and of each above it.
 fn group_limits(root: &Path) -> Vec<MemoryLimit> {
-    let read = |name| fs::read_to_string(root.join(name)).unwrap_or_default();
-    let (groups, mounts) = (read("proc/self/cgroup"), read("proc/self/mountinfo"));
-    let mut limits = Vec::new();
-    for mount in mounts.lines().filter_map(Mount::parse) {
-        let Some(group) = groups.lines().find_map(|line| mount.group(line)) else {
-            continue;
-        };
-        let top = root.join(mount.point.trim_start_matches('/'));
-        // In a container the path may be one of the host's, of which only the end is mounted.
-        let below = group.strip_prefix(mount.root).unwrap_or("");
-        let mut directory = top.join(below.trim_start_matches('/'));
-        if !directory.is_dir() {
-            directory = top.clone();
-        }
-        while directory.starts_with(&top) {
-            limits.extend(
-                LIMIT_FILES
-                    .iter()
-                    .filter_map(|file| limit_in(directory.join(file))),
-            );
-            if !directory.pop() {
-                break;
-            }
-        }
-    }
-    limits
+    let groups = cgroup::directories(root, "memory");
+    let files = groups
+        .iter()
+        .flat_map(|group| LIMIT_FILES.map(|file| group.join(file)));
+    files.filter_map(limit_in).collect()
 }
 
 fn limit_in(file: PathBuf) -> Option<MemoryLimit> {
@@ -74,51 +55,6 @@ fn limit_in(file: PathBuf) -> Option<MemoryLimit> {
         bytes,
         set_by: file.display().to_string(),
     })
-}
-
-/// A mounted hierarchy of groups that knows of memory.
-struct Mount<'a> {
-    /// The group that is mounted.
-    root: &'a str,
-    point: &'a str,
-    is_unified: bool,
-}
-
-impl Mount<'_> {
-    /// A line of mountinfo: number, parent, device, root, mount point, options, optional fields, a
-    /// dash, file system, source, its options.
-    fn parse(line: &str) -> Option<Mount<'_>> {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let mut mount = mount.split(' ').skip(3);
-        let (root, point) = (mount.next()?, mount.next()?);
-        let mut file_system = file_system.split(' ');
-        let kind = file_system.next()?;
-        let mut has_memory = || {
-            let options = file_system.nth(1).unwrap_or_default();
-            options.split(',').any(|option| option == "memory")
-        };
-        let is_unified = kind == "cgroup2";
-        let is_ours = is_unified || (kind == "cgroup" && has_memory());
-        is_ours.then_some(Mount {
-            root,
-            point,
-            is_unified,
-        })
-    }
-
-    /// The process's group in this hierarchy, from a line such as `4:memory:/docker/1234`.
-    fn group<'b>(&self, line: &'b str) -> Option<&'b str> {
-        let (_, line) = line.split_once(':')?;
-        let (controllers, path) = line.split_once(':')?;
-        let is_this = if self.is_unified {
-            controllers.is_empty()
-        } else {
-            controllers
-                .split(',')
-                .any(|controller| controller == "memory")
-        };
-        is_this.then_some(path)
-    }
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! do with what they are given. Everything is reported as it was found, with the reason in words;
 //! what follows from it is decided elsewhere. What cannot be found out counts as the worst.
 
+mod backing;
 mod device;
 mod directories;
 mod filesystem;
@@ -9,12 +10,18 @@ mod flushes;
 mod mount;
 mod statx;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use self::backing::Backing;
+use crate::reserve::{CopyOnWrite, ReserveSize};
 
 pub use device::{Device, WriteCache};
 pub use directories::{DIRECT_IO_PROBE_PREFIX, Finding};
+pub use flushes::Flushes;
 pub use mount::Mount;
 pub(crate) use statx::{of_file, why_buffered};
 
@@ -29,8 +36,10 @@ pub struct DiskProbe {
     /// Why a direct write into written blocks is not known to go where the old bytes were, on the
     /// device that a flush of any file here flushes.
     pub moves: Option<String>,
-    /// Why an fsync does not reach the device, and what to do about it.
-    pub never_flushed: Option<String>,
+    pub copy_on_write: CopyOnWrite,
+    pub flushes: Flushes,
+    /// The directory's reserve, or why it cannot be examined.
+    pub reserve: Result<ReserveSize, String>,
     /// Even a write into written blocks may make its thread wait for the filesystem's journal.
     pub logs_file_times: bool,
 }
@@ -107,6 +116,23 @@ pub fn probe_disk(path: &Path) -> Result<DiskProbe, ProbeError> {
         return Err(ProbeError { path, error });
     }
     let elsewhere = |found: Finding| format!("{}: {}", found.directory.display(), found.why);
+
+    let backing = match mount {
+        Some(mount) => backing::find(kernel.sys, &mounts, mount, &path),
+        None => Err("the table of mounts does not show which filesystem it is".to_owned()),
+    };
+    let copy_on_write = match &backing {
+        Ok(backing) => filesystem::copy_on_write(Some(backing.mount), &backing.directory),
+        Err(_) => filesystem::copy_on_write(mount, &path),
+    };
+    let flushes = match (
+        filesystem::why_never_flushed(&kernel, mount, &device),
+        backing,
+    ) {
+        (Some(why), _) => Flushes::Missing(why),
+        (None, Ok(backing)) => flushes_of(&kernel, &backing, top.device, &path),
+        (None, Err(why)) => Flushes::Unknown(why),
+    };
     Ok(DiskProbe {
         filesystem: mount
             .map_or("unknown", |mount| &mount.filesystem)
@@ -114,12 +140,35 @@ pub fn probe_disk(path: &Path) -> Result<DiskProbe, ProbeError> {
         buffered: findings.buffered,
         moves: filesystem::why_moves(&kernel, mount, &device, &path)
             .or(findings.elsewhere.map(elsewhere)),
-        never_flushed: filesystem::why_never_flushed(&kernel, mount, &device)
-            .or_else(|| device.why_flushes_are_dropped())
-            .or_else(|| flushes::why_none_arrive(kernel.sys, &device, &path)),
+        copy_on_write,
+        flushes,
+        reserve: ReserveSize::read(&path, copy_on_write).map_err(|error| error.to_string()),
         logs_file_times: mount.is_none_or(|it| filesystem::logs_file_times(&kernel, it, &device)),
         device,
     })
+}
+
+/// Whether a sync in `directory`, whose files show the device number `number`, flushes the drives.
+fn flushes_of(
+    kernel: &filesystem::Kernel<'_>,
+    backing: &Backing<'_>,
+    number: (u32, u32),
+    directory: &Path,
+) -> Flushes {
+    /// A startup probes several directories of one filesystem, and each test costs three syncs.
+    static TESTED: Mutex<BTreeMap<(u32, u32), Flushes>> = Mutex::new(BTreeMap::new());
+
+    let known_fault = backing.devices.iter().find_map(|device| {
+        filesystem::why_never_flushed(kernel, Some(backing.mount), device)
+            .or_else(|| device.why_flushes_are_dropped())
+    });
+    if let Some(why) = known_fault {
+        return Flushes::Missing(why);
+    }
+
+    let mut tested = TESTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let test = || flushes::test(kernel.sys, &backing.devices, directory);
+    tested.entry(number).or_insert_with(test).clone()
 }
 
 /// The mount that an existing directory is on. Unlike [`probe_disk`], it writes nothing.

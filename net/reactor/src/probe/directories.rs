@@ -11,6 +11,7 @@ use highwater_base::AlignedBuffer;
 use highwater_base::limits::BLOCK_BYTES;
 
 use super::statx::{self, Facts, why_buffered};
+use crate::reserve::is_full;
 
 /// How the file is named, before the process id, that shows whether direct I/O works. A process
 /// killed at that moment leaves it behind.
@@ -173,10 +174,6 @@ fn of_a_file_there(directory: &Path) -> Option<Option<String>> {
             .collect();
     }
     None
-}
-
-fn is_full(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }
 
 /// The user may not write there, with direct I/O or without.

@@ -3,9 +3,12 @@
 use std::fs::{self, File};
 use std::path::Path;
 
+use highwater_base::mutants::mutant;
+
 use super::device::Device;
 use super::mount::Mount;
 use super::statx;
+use crate::reserve::CopyOnWrite;
 
 /// Copies on write: the bytes go to new blocks, which the metadata names only after its own commit.
 const COPY_ON_WRITE: [&str; 5] = ["btrfs", "zfs", "bcachefs", "f2fs", "nilfs2"];
@@ -104,6 +107,16 @@ pub(super) fn why_moves(
     }
 }
 
+/// When a write into the blocks of a file in `directory` needs new ones.
+pub(super) fn copy_on_write(mount: Option<&Mount>, directory: &Path) -> CopyOnWrite {
+    let may_move = |opened: File| statx::why_xfs_moves(&opened).is_some();
+    match mount.map(|it| it.filesystem.as_str()) {
+        Some(name) if COPY_ON_WRITE.contains(&name) => CopyOnWrite::Always,
+        Some("xfs") if File::open(directory).is_ok_and(may_move) => CopyOnWrite::SharedBlocks,
+        Some(_) | None => CopyOnWrite::Never,
+    }
+}
+
 /// Why an fsync there does not reach the device, if it does not.
 pub(super) fn why_never_flushed(
     kernel: &Kernel<'_>,
@@ -117,6 +130,13 @@ pub(super) fn why_never_flushed(
             "{point} is mounted with {option}: the filesystem never flushes the device's cache; \
              mount it without that option (`mount -o remount,barrier {point}`, and the line in \
              /etc/fstab)"
+        ));
+    }
+
+    let is_volatile = |option: &String| matches!(option.as_str(), "volatile" | "fsync=volatile");
+    if mount.filesystem == "overlay" && mount.options.iter().any(is_volatile) && !mutant("R34") {
+        return Some(format!(
+            "{point} is a volatile overlay, which ignores syncs; put the directory on a volume of its own"
         ));
     }
 
@@ -291,6 +311,10 @@ mod tests {
         new.put("fs/ext4/sdb1/options", "rw\nnobarrier\n");
         let why_not = why(&new, &plain, "sdb1").expect("a reason");
         assert!(why_not.contains("superblock"), "{why_not}");
+        for (option, is_named) in [("rw", false), ("volatile", true), ("fsync=volatile", true)] {
+            let why_not = why(&new, &mount("overlay", (0, 60), &[option]), "0:60");
+            assert_eq!(why_not.is_some(), is_named, "{option}");
+        }
         for option in ["nobarrier", "barrier=0"] {
             let why_not = why(&new, &mount("xfs", (8, 1), &["rw", option]), "sda1");
             let why_not = why_not.expect("a reason");

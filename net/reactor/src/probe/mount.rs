@@ -30,6 +30,12 @@ impl Mount {
         self.options.iter().find(takes_away).map(String::as_str)
     }
 
+    /// The path that follows `start` in one of its options.
+    pub(super) fn path_option(&self, start: &str) -> Option<PathBuf> {
+        let value = self.option_starting(&[start])?.strip_prefix(start)?;
+        Some(OsString::from_vec(unescape(value.as_bytes())).into())
+    }
+
     /// The first of its options that begins with one of `starts`.
     pub(super) fn option_starting(&self, starts: &[&str]) -> Option<&str> {
         let begins = |option: &&String| starts.iter().any(|start| option.starts_with(start));
@@ -49,18 +55,22 @@ fn parse_line(line: &[u8]) -> Option<Mount> {
     let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
     let separator = fields.iter().position(|field| *field == b"-")?;
     let text = |at: usize| Some(String::from_utf8_lossy(fields.get(at)?).into_owned());
-    let number = text(2)?;
-    let (major, minor) = number.split_once(':')?;
     let of_mount = text(5)?;
     let of_filesystem = text(separator + 3).unwrap_or_default();
     let options = of_mount.split(',').chain(of_filesystem.split(','));
     Some(Mount {
         id: text(0)?.parse().ok()?,
-        device: (major.parse().ok()?, minor.parse().ok()?),
+        device: device_number(&text(2)?)?,
         point: PathBuf::from(OsString::from_vec(unescape(fields.get(4)?))),
         filesystem: text(separator + 1)?,
         options: options.map(str::to_string).collect(),
     })
+}
+
+/// The major and minor number in a text such as `8:1`.
+pub(super) fn device_number(text: &str) -> Option<(u32, u32)> {
+    let (major, minor) = text.split_once(':')?;
+    Some((major.parse().ok()?, minor.parse().ok()?))
 }
 
 /// Blanks, tabs, line ends and backslashes come as three octal digits.
