@@ -8,6 +8,8 @@
   slow   its disk makes everything wait for 0.1 s and then some: the same ext4 by turns (root)
   full   its disk has no room: the same ext4 with one large file more (root)
   power  killed, and what its file system had not yet written to the device is lost (root)
+
+`Silence` hides the end of a process from the network, as the loss of a whole host does.
 """
 
 import contextlib
@@ -168,6 +170,24 @@ class Power(OnDisks):
         for node in nodes:
             disks.mount_again(cluster.data_dirs[node - 1])
         cluster.start_again(nodes)
+
+
+class Silence(Loss):
+    """The node's host loses power. The node and its watchdog end as in `ending`, but no connection
+    is closed and nothing responds until the host has restarted."""
+
+    def __init__(self, network: Network, ending: Loss) -> None:
+        super().__init__("silence", ending.size)
+        self.network, self.ending = network, ending
+
+    def take(self, cluster, node):
+        self.network.power_off(node)
+        self.ending.take(cluster, node)
+
+    def give_back(self, cluster, nodes):
+        for node in nodes:
+            self.network.power_on(node)
+        self.ending.give_back(cluster, nodes)
 
 
 WAYS = {

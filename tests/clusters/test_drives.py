@@ -1,6 +1,7 @@
 """A cluster outlives slow and frozen drives, and the loss of all its journals."""
 
 import contextlib
+import json
 import re
 import shutil
 import time
@@ -14,6 +15,7 @@ from kit.machine import run
 from kit.messages import call
 from kit.procedures import command, wait_until_whole
 from kit.protocol import Error
+from kit.waiting import until
 from power_cuts import disks
 from suite import needs
 from tail.slow_device import slow_volume
@@ -80,7 +82,8 @@ def test_a_change_ends_by_its_timeout_at_a_frozen_controller(args, directory):
         wait_until_whole(cluster)
 
 
-def test_a_cluster_starts_after_the_loss_of_all_its_journals(args, directory):
+@pytest.mark.parametrize("lagging", [[], [3]], ids=["in-sync", "lagging"])
+def test_a_cluster_starts_after_the_loss_of_all_its_journals(args, directory, lagging):
     run("truncate", "--size=200M", image := directory / "image")
     disks.make(image, "ext4")
     (drive := directory / "drive").mkdir()
@@ -96,6 +99,14 @@ def test_a_cluster_starts_after_the_loss_of_all_its_journals(args, directory):
         cluster.start_again(list(cluster.nodes))
         for name in ("later", "latest"):
             command(cluster, "topic", "create", name)
+        wait_until_whole(cluster)
+        # The first record after a start may precede the journal's file.
+        command(cluster, "produce", "ledger", "-mfirst")
+        command(cluster, "produce", "ledger", "-mlost")
+        for number in lagging:
+            time.sleep(0.5)
+            cluster[number].kill()
+        command(cluster, "produce", "ledger", "-mlost", "-mlost")
         # Nothing tells when the ledgers have their marks.
         time.sleep(0.5)
         cluster.kill()
@@ -107,4 +118,16 @@ def test_a_cluster_starts_after_the_loss_of_all_its_journals(args, directory):
             node.sets = [*node.sets, *re.findall(r"accept_lost_journal=\d+", said)]
         cluster.start_again(list(cluster.nodes))
         assert "latest" in command(cluster, "topic", "list")
-        assert command(cluster, "consume", "ledger", "-o", ":end").split() == ["kept"]
+
+        def counted():
+            words = ("partition", "accept-loss", "ledger", "--json")
+            said = commands.run(args.binary, *words, address=cluster.address).stdout
+            return said and json.loads(said)["lost_records"]
+
+        lost = until(counted, "the loss is counted")
+        assert lost in (3, 4)
+        command(cluster, "partition", "accept-loss", "ledger", "--execute")
+        command(cluster, "produce", "ledger", "-mnext")
+        served = command(cluster, "consume", "ledger", "-o", ":end").split()
+        assert served == [*["kept", "first"][:5 - lost], "next"]
+        wait_until_whole(cluster)

@@ -111,7 +111,12 @@ def test_damage_is_a_hole_and_another_number_of_cores_is_none(args, directory):
             damage(max(data_dir.glob("journal/core-*")), rng)
         told = commands.log_verify(args.binary, data_dir).told
         lost = sum(hole["to"] - hole["from"] for one in told for hole in one.get("holes", []))
-        with running(args, data_dir, cores=1) as broker:
+        # Zeros in the place of the last block cannot be told from an older copy of the file.
+        accepted = []
+        if "journal-mismatch" in str(told):
+            said = refused_start(args.binary, data_dir, "old copy")
+            accepted = re.findall(r"accept_lost_journal=\d+", said)
+        with running(args, data_dir, cores=1, sets=accepted) as broker:
             refused = count_refused(broker, end)
         print(f"    {name}: {refused} of {end * PARTITIONS} records are refused")
         assert refused == lost, f"log verify has missed {lost}"

@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::CommandError;
 use crate::corruption::Corruption;
 use crate::output::print_either;
+use crate::partition::accept_loss::make_gaps_for_coordinator;
 
 /// In DeleteRecords of a damaged partition of offsets: what is known is all there is.
 const ALL: i64 = -1;
@@ -72,6 +73,7 @@ pub(crate) async fn accept(client: &Client, loss: &Loss<'_>) -> Result<(), Comma
         return begin_anew(client, loss).await;
     };
     let lost = announce(client, topic, &wanted).await?;
+    make_gaps_for_coordinator(client, topic, &wanted).await?;
 
     let (mut text, mut accepted) = (String::new(), Vec::new());
     for partition in wanted {

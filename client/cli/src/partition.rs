@@ -1,5 +1,6 @@
 //! `highwater partition`: where partitions are, and moving them to other brokers while they are used.
 
+pub(crate) mod accept_loss;
 mod election;
 pub(crate) mod layout;
 pub(crate) mod moves_file;
@@ -75,6 +76,12 @@ pub enum PartitionCommand {
 --execute also needs --accept-loss if no complete replica of a partition is available, or if a group
 has committed an offset beyond what the available replicas are known to have.")]
     Recover(recover::RecoverArguments),
+    /// Give up records that are corrupt or lost on every replica, so that their partition accepts records
+    /// again. All other records stay. A dry run unless --execute is given.
+    #[command(after_help = "Examples:
+  highwater partition accept-loss orders             list the lost offsets
+  highwater partition accept-loss orders --execute   turn them into a gap that consumers skip")]
+    AcceptLoss(accept_loss::AcceptLossArguments),
     /// Spread replicas, preferred leaders and bytes evenly over the brokers now, with the plan of the
     /// automatic balancer.
     #[command(after_help = "Examples:
@@ -162,6 +169,7 @@ pub(crate) async fn run(command: PartitionCommand) -> Result<(), CommandError> {
             partition,
         } => unpin(common, topic, partition).await,
         PartitionCommand::Recover(arguments) => recover::run(arguments).await,
+        PartitionCommand::AcceptLoss(arguments) => accept_loss::run(arguments).await,
         PartitionCommand::Moves(watched) => watched.show(list).await,
         PartitionCommand::ElectLeaders { common } => election::run(common).await,
         PartitionCommand::Balance {

@@ -14,6 +14,7 @@ pub mod coordinator;
 pub mod crc;
 pub mod disk;
 pub mod error_code;
+pub mod gap;
 pub mod ids;
 pub mod limits;
 mod lookup_map;

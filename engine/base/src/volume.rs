@@ -16,11 +16,11 @@ const UNKNOWN: u64 = u64::MAX;
 
 /// The latest size of a volume; clones show the same one. It is unknown until somebody writes it.
 #[derive(Clone, Debug)]
-pub struct VolumeGauge(Arc<[AtomicU64; 3]>);
+pub struct VolumeGauge(Arc<[AtomicU64; 4]>);
 
 impl Default for VolumeGauge {
     fn default() -> VolumeGauge {
-        VolumeGauge(Arc::new([UNKNOWN, UNKNOWN, 0].map(AtomicU64::new)))
+        VolumeGauge(Arc::new([UNKNOWN, UNKNOWN, 0, 0].map(AtomicU64::new)))
     }
 }
 
@@ -51,6 +51,20 @@ impl VolumeGauge {
 
     pub fn set_reserve_bytes(&self, bytes: u64) {
         self.0[2].store(bytes, Ordering::Relaxed);
+    }
+
+    /// Since when the volume is overdrawn, as time of day: its filesystem copies on write, and has no space
+    /// for that but the reserve. Then even the space that files have reserved takes no records.
+    #[inline]
+    #[must_use]
+    pub fn overdrawn_since_ms(&self) -> Option<i64> {
+        let since_ms = self.0[3].load(Ordering::Relaxed);
+        (since_ms != 0).then_some(since_ms as i64)
+    }
+
+    pub fn set_overdrawn_since_ms(&self, since_ms: Option<i64>) {
+        let since_ms = since_ms.map_or(0, |it| it.max(1) as u64);
+        self.0[3].store(since_ms, Ordering::Relaxed);
     }
 
     /// Whether anybody else can still read what is written here.

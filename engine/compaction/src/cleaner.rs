@@ -7,7 +7,7 @@ use highwater_base::disk::{DiskError, DiskRequest};
 use highwater_base::mutants::mutant;
 use highwater_base::prng::Prng;
 use highwater_base::{BufferSlice, GenerationId, NodeId, Now, Offset, Timestamp};
-use highwater_store::{LogId, Store};
+use highwater_store::{Hole, LogId, Store};
 
 use crate::backlog::Backlogs;
 use crate::key_map::KeyMap;
@@ -55,6 +55,8 @@ struct Entry {
     /// `None` while a log that is no longer compacted replaces a corrupt generation.
     settings: Option<Settings>,
     request: Option<Request>,
+    /// The holes of a replica when their loss was accepted. Its peers may have the records of any other.
+    accepted_holes: Option<Vec<Hole>>,
     /// The last pass has ended before its range did.
     has_backlog: bool,
     obstacle: Option<(Obstacle, Timestamp)>,
@@ -167,6 +169,15 @@ impl Cleaner {
             self.enqueue(log, request);
         }
         is_compacted
+    }
+
+    /// Limits what the next requests of a log accept to the holes that it has now, if it has peers.
+    pub fn limit_accepted_loss(&mut self, store: &Store, log: LogId) {
+        if let Some(entry) = self.logs.get_mut(&log) {
+            entry.accepted_holes = store
+                .has_several_replicas(log)
+                .then(|| store.all_holes(log));
+        }
     }
 
     /// Makes a greater generation than a corrupt one, also if the log is no longer compacted.
@@ -373,7 +384,8 @@ impl Cleaner {
                 return;
             };
             if let Some(plan) = self.plan(now, store, host, log) {
-                self.pass = Some(Box::new(Pass::new(store, plan)));
+                let accepted_holes = self.logs[&log].accepted_holes.clone();
+                self.pass = Some(Box::new(Pass::new(store, plan, accepted_holes)));
                 self.survey_at_ns = 0;
                 return;
             }

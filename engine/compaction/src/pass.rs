@@ -9,7 +9,7 @@ use highwater_base::disk::{DiskError, DiskRequest};
 use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, BufferSlice, Epoch, GenerationId, Now, Offset, Timestamp};
 use highwater_store::generation::{DraftError, DraftState, GenerationWriter};
-use highwater_store::{LogId, Store};
+use highwater_store::{Hole, LogId, Store};
 use highwater_wire::record_stream::StreamError;
 
 use crate::aborted::Aborted;
@@ -103,6 +103,8 @@ enum Phase {
 #[derive(Debug)]
 pub(crate) struct Pass {
     pub plan: Plan,
+    /// The only holes that it may drop, if the log has peers.
+    accepted_holes: Option<Vec<Hole>>,
     former: Option<GenerationId>,
     /// Of the draft, once there is one.
     pub id: Option<GenerationId>,
@@ -127,7 +129,7 @@ pub(crate) struct Pass {
 }
 
 impl Pass {
-    pub fn new(store: &Store, plan: Plan) -> Pass {
+    pub fn new(store: &Store, plan: Plan, accepted_holes: Option<Vec<Hole>>) -> Pass {
         let (from, former) = (store.live_start(plan.log), store.generation_id(plan.log));
         let offsets = usize::try_from(plan.upto.0 - from.0).unwrap_or(0);
         // A table that is half empty is faster.
@@ -138,6 +140,7 @@ impl Pass {
         let first_epoch = store.epochs(plan.log).first().map(|it| it.0);
         Pass {
             plan,
+            accepted_holes,
             former,
             id: None,
             phase: Phase::Mapping,
@@ -245,14 +248,21 @@ impl Pass {
     }
 
     fn absent(&self, store: &Store) -> Absent {
-        let skips_holes = self.plan.accepts_loss || mutant("K02");
+        let mut holes = Vec::new();
+        if self.plan.accepts_loss || mutant("K02") {
+            holes = store.all_holes(self.plan.log);
+        }
+        // A hole that is new or has grown ends the pass, and so a repair gets its chance.
+        if let Some(accepted) = self.accepted_holes.as_ref().filter(|_| !mutant("K41")) {
+            holes.retain(|hole| {
+                accepted
+                    .iter()
+                    .any(|it| it.from <= hole.from && hole.to <= it.to)
+            });
+        }
         Absent {
             log_start: store.log_start(self.plan.log),
-            holes: if skips_holes {
-                store.all_holes(self.plan.log)
-            } else {
-                Vec::new()
-            },
+            holes,
         }
     }
 
@@ -267,7 +277,8 @@ impl Pass {
             let (header, batch) = match self.reader.peek(&absent) {
                 Next::Batch(header, batch) if self.aborted.drops(&header) => {
                     budget.spend(batch.len() / 8);
-                    let may_end = header.is_control() && !mutant("K30");
+                    // The smallest batches of a gap have no record that could be stretched.
+                    let may_end = header.is_control() && header.record_count > 0 && !mutant("K30");
                     let is_young = header.max_timestamp > self.plan.youngest_ms;
                     self.has_young |= is_young;
                     self.advance_mapping(&header, may_end && !is_young);
@@ -350,7 +361,7 @@ impl Pass {
             && self.clean_bytes(store) < store.draft_space().reclaiming_bytes;
         match self.begin_draft(store, with_slack(bytes)) {
             Err(Obstacle::NoSpace(_)) if may_shrink => {
-                *self = Pass::new(store, self.plan);
+                *self = Pass::new(store, self.plan, self.accepted_holes.take());
                 self.dirty_bytes_max = dirty_bytes / 2;
                 Ok(Step::GoesOn)
             }

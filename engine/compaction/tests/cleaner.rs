@@ -8,10 +8,10 @@ use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
 use highwater_base::{BatchHeader, NodeId, Offset};
 use highwater_compaction::{Cleaner, CleanerConfig, Follower, Host, Obstacle, Request, Settings};
 use highwater_store::generation::DraftSpace;
-use highwater_store::{LogConfig, LogId, StoreEvent};
+use highwater_store::{LogConfig, LogId, PartitionSpec, Quorum, ScrubConfig, StoreEvent};
 use highwater_wire::records::RecordBatchBuilder;
 use support::disk::Keep;
-use support::{World, spec, test_config};
+use support::{World, directory, spec, test_config};
 
 const MIB: u64 = 1 << 20;
 const DAY_MS: i64 = 86_400_000;
@@ -76,9 +76,13 @@ fn log_config() -> LogConfig {
 
 impl Test {
     fn new(settings: Settings) -> Test {
+        Test::of(settings, spec(0, log_config()))
+    }
+
+    fn of(settings: Settings, spec: PartitionSpec) -> Test {
         let mut world = World::new(test_config());
         world.now.wall_ms = 3 * DAY_MS;
-        let log = world.create(spec(0, log_config()));
+        let log = world.create(spec);
         let mut cleaner = Cleaner::new(CleanerConfig {
             map_bytes: 1 << 20,
             check_interval_ms: 1000,
@@ -445,4 +449,66 @@ fn a_generation_with_the_same_base_has_a_greater_id() {
 #[test]
 fn a_generation_is_replaced_after_compaction_is_turned_off() {
     check_replacement(None);
+}
+
+impl Test {
+    /// Corrupts the batch at an offset, lets the scrubber find it, and has no other replica supply it.
+    fn lose(&mut self, offset: usize) {
+        let world = &mut self.world;
+        let paths = world.disk.paths(&directory(0));
+        let segment = paths.iter().find(|path| path.ends_with(".log"));
+        let position = offset * record(0).finish().len() + VALUE_BYTES / 2;
+        world
+            .disk
+            .damage(segment.expect("a segment"), |bytes| bytes[position] ^= 1);
+
+        world.store.set_scrub(ScrubConfig {
+            bytes_per_second: 1 << 40,
+            interval_ms: 0,
+        });
+        let passes = world.store.scrub_progress().passes;
+        world.store.request_scrub(world.now.wall_ms + 1);
+        while world.store.scrub_progress().passes == passes {
+            world.pass_ms(1_100);
+            world.settle();
+        }
+        world.store.set_lost(self.log, true);
+    }
+
+    fn compact_with_loss(&mut self) {
+        let request = Request {
+            upto: self.world.store.stable_end(self.log),
+            accepts_loss: true,
+            ..Request::default()
+        };
+        self.cleaner.request(self.log, request);
+        self.run_seconds(5);
+    }
+}
+
+#[test]
+fn a_pass_drops_no_hole_that_is_younger_than_the_consent() {
+    let replica = PartitionSpec {
+        quorum: Quorum::OfSeveral,
+        has_peers: true,
+        ..spec(0, log_config())
+    };
+    let mut test = Test::of(DEFAULTS, replica);
+    test.write(0..8);
+    test.world
+        .store
+        .commit(test.log, Offset(8), &mut Vec::new());
+    test.run_seconds(1);
+    test.lose(1);
+    test.cleaner
+        .limit_accepted_loss(&test.world.store, test.log);
+
+    test.lose(5);
+    test.compact_with_loss();
+    assert_eq!(test.passes(), 0);
+
+    test.cleaner
+        .limit_accepted_loss(&test.world.store, test.log);
+    test.compact_with_loss();
+    assert_eq!(test.passes(), 1);
 }

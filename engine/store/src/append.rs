@@ -267,7 +267,7 @@ impl Store {
         if has_loss && !may_follow_loss() {
             return Err(AppendError::Offline);
         }
-        if state.room.is_short() {
+        if state.room.is_short() || self.overdrawn_since_ms(log).is_some() {
             return Err(AppendError::DiskFull);
         }
         if self.shutdown != Shutdown::Serving || state.truncation.is_some() {

@@ -151,13 +151,14 @@ impl Store {
     /// and refused in turn: it counts as full until none was refused for a while.
     #[must_use]
     pub fn disk_full_since_ms(&self, log: LogId, now_ns: u64) -> Option<i64> {
-        self.logs[log].room.short_since_ms(now_ns)
+        let since_ms = self.logs[log].room.short_since_ms(now_ns);
+        since_ms.or(self.overdrawn_since_ms(log))
     }
 
     /// Whether some log waits for room on the disk.
     #[must_use]
     pub fn lacks_room(&self) -> bool {
-        self.full_disk.deadline_ns().is_some()
+        self.full_disk.deadline_ns().is_some() || self.config.volume.overdrawn_since_ms().is_some()
     }
 
     /// When the oldest write of appends was issued that is not durable yet.

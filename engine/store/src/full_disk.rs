@@ -136,6 +136,13 @@ impl FullDisk {
 }
 
 impl Store {
+    /// Since when a log rejects records because their writes would use up the node's reserve.
+    #[inline]
+    pub(crate) fn overdrawn_since_ms(&self, log: LogId) -> Option<i64> {
+        let since_ms = self.config.volume.overdrawn_since_ms();
+        since_ms.filter(|_| !self.logs[log].is_essential && !mutant("R31"))
+    }
+
     /// Keeps the end of a compacted log's last segment for the markers of its open transactions, while the
     /// disk may have no space for another. Without those markers no pass could free the disk. A replicated
     /// log does not do this, so that its leadership moves to a node with space.

@@ -110,6 +110,7 @@ pub struct MarksLedger {
     flawed_blocks: Vec<u32>,
     /// What every block says of the journal.
     journal_released: u64,
+    journal_written: u64,
     attached: bool,
     failed: bool,
 }
@@ -145,6 +146,7 @@ impl MarksLedger {
             restated_per_block: RESTATED_PER_BLOCK,
             flawed_blocks: image.flawed_blocks(core),
             journal_released: 0,
+            journal_written: 0,
             attached: false,
             failed: false,
         }
@@ -249,6 +251,7 @@ impl MarksLedger {
             index: index as u32,
             flags,
             journal_released: self.journal_released,
+            journal_unreleased: self.journal_written.saturating_sub(self.journal_released) as u32,
             flush: self.next_flush + 1,
             completed_flush: match self.flights.front() {
                 Some(oldest) => oldest.flush.0,
@@ -349,6 +352,11 @@ impl MarksLedger {
     /// Blocks of the journal in front of this one are needed no more; the next flush says so.
     pub(crate) fn release_journal(&mut self, upto: u64) {
         self.journal_released = upto;
+    }
+
+    /// Blocks of the journal before this one are durable; the next flush says so.
+    pub(crate) fn note_journal_written(&mut self, upto: u64) {
+        self.journal_written = upto;
     }
 
     /// Whether anything was recorded since the last flush.

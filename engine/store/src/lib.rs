@@ -86,7 +86,7 @@ pub use lookup::{BACKGROUND_LOOKUP, Lookup};
 pub use marks::{Mark, PartitionKey};
 pub use read::{ReadError, ReadOutcome, ReadPiece};
 pub use recovery::{RecoverError, RecoveryReport};
-pub use repair::RepairError;
+pub use repair::{GapError, Loss, RepairError};
 pub use retention::Retention;
 pub use scrub::{ScrubConfig, ScrubProgress};
 pub use segment::SegmentInfo;

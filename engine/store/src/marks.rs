@@ -15,6 +15,7 @@ const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 64;
 const RECORD_BYTES: usize = 48;
 const CRC_AT: usize = 24;
+const UNRELEASED_AT: usize = 28;
 const RUN_AT: usize = 32;
 const FLUSH_AT: usize = 40;
 const COMPLETED_AT: usize = 48;
@@ -228,6 +229,8 @@ pub struct BlockHeader {
     pub completed_flush: u64,
     /// Blocks of the core's journal in front of this one are not to be replayed.
     pub journal_released: u64,
+    /// So many blocks from there on were durable in the journal. Release 0.4.0 always wrote 0.
+    pub journal_unreleased: u32,
 }
 
 impl BlockHeader {
@@ -266,6 +269,7 @@ pub(crate) fn seal_block(header: &BlockHeader, count: usize, out: &mut [u8]) {
     out[16..20].copy_from_slice(&header.index.to_le_bytes());
     out[20..22].copy_from_slice(&(count as u16).to_le_bytes());
     out[22..24].copy_from_slice(&header.flags.to_le_bytes());
+    out[UNRELEASED_AT..RUN_AT].copy_from_slice(&header.journal_unreleased.to_le_bytes());
     out[RUN_AT..RUN_AT + 8].copy_from_slice(&header.run.to_le_bytes());
     out[FLUSH_AT..FLUSH_AT + 8].copy_from_slice(&header.flush.to_le_bytes());
     out[COMPLETED_AT..COMPLETED_AT + 8].copy_from_slice(&header.completed_flush.to_le_bytes());
@@ -302,6 +306,7 @@ pub fn decode_block(block: &[u8]) -> Option<(BlockHeader, Vec<Mark>)> {
         flush: u64::from_le_bytes(take(block, FLUSH_AT)),
         completed_flush: u64::from_le_bytes(take(block, COMPLETED_AT)),
         journal_released: u64::from_le_bytes(take(block, RELEASED_AT)),
+        journal_unreleased: u32::from_le_bytes(take(block, UNRELEASED_AT)),
     };
     let marks = (0..count)
         .map(|at| Mark::decode(&take(block, HEADER_BYTES + at * RECORD_BYTES)))
@@ -362,6 +367,7 @@ mod tests {
         ];
         let header = BlockHeader {
             journal_released: 7,
+            journal_unreleased: 3,
             core: CoreId(1),
             run: 6,
             generation: 9,

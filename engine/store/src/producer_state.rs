@@ -21,6 +21,7 @@ mod repaired;
 mod saved;
 mod undo;
 
+use highwater_base::gap::is_filler;
 use highwater_base::limits::{PRODUCER_BATCHES_MAX, PRODUCERS_PER_PARTITION_MAX};
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::ATTRIBUTE_CONTROL;
@@ -147,6 +148,8 @@ pub struct ProducerTable {
     committed: Offset,
     /// Batches from here on were lost unseen: a producer last seen earlier may have a gap.
     unseen_from: Option<Offset>,
+    /// Where the last gap begins that this process has seen. It may have swallowed markers.
+    pub(crate) gap_at: Offset,
     undo: UndoLog,
     pub(crate) saved: Saved,
     /// Only in a log with transactional batches.
@@ -318,6 +321,9 @@ impl ProducerTable {
         producer.last_used_ms = now_ms;
         if let Some(batch) = ProducerBatch::of(header, base_offset) {
             producer.push(batch);
+        } else if is_filler(header) {
+            self.note_gap(base_offset);
+            return before.map_or(Arrival::AddedByMarker, |_| Arrival::Known);
         }
 
         match before {

@@ -15,6 +15,7 @@
 mod backward;
 mod batches;
 mod files;
+mod gap;
 mod place;
 
 use std::rc::Rc;
@@ -24,12 +25,13 @@ use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::transaction::Marker;
 use highwater_base::{AlignedBuffer, BatchHeader, Now, Offset, Timestamp};
 
-use crate::log::{Hole, LogId};
+use crate::log::{Hole, LogId, Quorum};
 use crate::segment::{HEADER_BLOCK_BYTES, block_ceil, block_floor};
 use crate::shutdown::Shutdown;
 use crate::store::{Store, StoreEvent};
 use crate::stretch::Boundary;
 use crate::tokens::TokenKind;
+pub use gap::{GapError, Loss};
 use place::{Place, Upto};
 
 /// What is said of bytes that were read and are not what must be there.
@@ -146,22 +148,33 @@ impl Store {
     /// # Errors
     /// [`RepairError`]; nothing changed then.
     pub fn repair(&mut self, log: LogId, from: Offset, bytes: &[u8]) -> Result<(), RepairError> {
+        self.check_idle(log)?;
         let state = &self.logs[log];
-        // A file of the same name may be on its way out.
-        let is_serving = self.shutdown == Shutdown::Serving && self.outbox.background_is_idle();
-        if !is_serving || self.repair.is_some() || state.truncation.is_some() {
-            return Err(RepairError::Busy);
-        }
         let holes = state.holes.as_slice().iter();
         let mut places = holes.map(|hole| state.place_of(hole));
         let place = places.find(|place| state.wanted_offset(place) == from);
         let place = place.ok_or(RepairError::Outdated)?;
-        if !(self.leaves_journal(log) && self.logs[log].is_at_rest(&place)) {
-            return Err(RepairError::Busy);
-        }
+        self.check_at_rest(log, &place)?;
+
         let state = &self.logs[log];
         let place = state.place_from_end(place, bytes)?;
-        let place = state.with_deleted_records(place, bytes);
+        self.begin_repair(log, state.with_deleted_records(place, bytes), bytes)
+    }
+
+    fn check_idle(&self, log: LogId) -> Result<(), RepairError> {
+        // A file of the same name may be on its way out.
+        let is_serving = self.shutdown == Shutdown::Serving && self.outbox.background_is_idle();
+        let is_idle = is_serving && self.repair.is_none() && self.logs[log].truncation.is_none();
+        is_idle.ok_or(RepairError::Busy)
+    }
+
+    fn check_at_rest(&mut self, log: LogId, place: &Place) -> Result<(), RepairError> {
+        let is_at_rest = self.leaves_journal(log) && self.logs[log].is_at_rest(place);
+        is_at_rest.ok_or(RepairError::Busy)
+    }
+
+    fn begin_repair(&mut self, log: LogId, place: Place, bytes: &[u8]) -> Result<(), RepairError> {
+        let state = &self.logs[log];
         let (headers, len) = state.take_missing(&place, bytes, self.is_unverified(log))?;
         let place = state.place_for(place, &headers, len);
         let before = place.before();
@@ -199,6 +212,12 @@ impl Store {
     /// that. Or one may have it after all. Whether that is news.
     pub fn set_lost(&mut self, log: LogId, is_lost: bool) -> bool {
         self.logs[log].holes.set_lost(is_lost)
+    }
+
+    /// Whether a log has other replicas, from which its holes can be repaired.
+    #[must_use]
+    pub fn has_several_replicas(&self, log: LogId) -> bool {
+        self.logs[log].ends.quorum() == Quorum::OfSeveral
     }
 
     /// Whether other replicas may still have what a log lacks.

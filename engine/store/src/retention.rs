@@ -27,6 +27,8 @@ const EXPIRY_WORK: usize = 8;
 const PRODUCERS_PER_WORK: usize = 8;
 /// A log is not looked at more often than that for its `retention.ms`.
 const SHORT_RETENTION_MS_MIN: u64 = 1000;
+/// A timestamp that is no further ahead delays retention too little to be reported.
+const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 
 /// How much a log keeps. A negative value is no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -273,6 +275,21 @@ impl Store {
                 upto,
             },
         )
+    }
+
+    /// The end of the oldest segment, if only a timestamp in the future keeps `retention.ms` from removing
+    /// it. That segment keeps all later ones too. `None` on a replica that follows another's retention.
+    #[must_use]
+    pub fn kept_by_future_timestamp(&self, now: Now, log: LogId) -> Option<Offset> {
+        let state = &self.logs[log];
+        let parts = self.sealed_log(log).into_iter().chain([log]);
+        let mut segments = parts.flat_map(|part| self.logs[part].segments.iter());
+        // The active segment stays when all its records are deleted.
+        let oldest = segments.find(|segment| segment.next_offset > self.log_start(log))?;
+
+        let is_ahead = oldest.max_timestamp > now.wall_ms.saturating_add(CLOCK_SKEW_MS_MAX);
+        let is_due = oldest.last_append_ms < state.config.retention().oldest_ms(now);
+        (state.decides_retention && is_ahead && is_due).then_some(oldest.next_offset)
     }
 
     fn later_start(&self, now: Now, log: LogId, limits: Limits) -> Option<Offset> {

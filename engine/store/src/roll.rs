@@ -160,7 +160,7 @@ impl Store {
     /// and finds what producers did in those that retention removed.
     pub(crate) fn snapshot_producers(&mut self, log: LogId) {
         let state = &mut self.logs[log];
-        if state.holes.forbid_snapshots() {
+        if state.forbids_snapshots() {
             return;
         }
         let (end, epoch) = (state.ends.end(), state.epochs.current());

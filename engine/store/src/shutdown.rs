@@ -119,7 +119,7 @@ impl Store {
         // What is not committed may be cut, and a snapshot that knew it would be believed once the log
         // is as long again.
         let committed = self.logs[log].ends.committed().offset;
-        if committed < base || self.logs[log].holes.forbid_snapshots() {
+        if committed < base || self.logs[log].forbids_snapshots() {
             return;
         }
         let mut producers = self.logs[log].producers.as_deref().cloned();
@@ -192,6 +192,7 @@ impl Log {
             && self.generation_of.is_none()
             && self.ends.committed().offset == self.ends.end()
             && self.holes.is_empty()
+            && !self.forbids_snapshots()
             && self.are_segments_named()
     }
 

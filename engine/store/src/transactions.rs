@@ -53,6 +53,8 @@ pub(crate) struct Event {
     producer: ProducerEpoch,
     at_ms: Timestamp,
     marker: Option<Marker>,
+    /// It begins a gap, and stands for the commit markers that were lost there.
+    commits_all: bool,
 }
 
 impl Event {
@@ -63,12 +65,15 @@ impl Event {
         offset: Offset,
         at_ms: Timestamp,
     ) -> Option<Event> {
-        let is_event = header.is_transactional() && header.is_control() == marker.is_some();
+        let commits_all = highwater_base::gap::is_committing(header);
+        let is_event =
+            header.is_transactional() && header.is_control() == marker.is_some() || commits_all;
         is_event.then(|| Event {
             offset,
             producer: ProducerEpoch::of(header),
             at_ms,
             marker,
+            commits_all,
         })
     }
 }
@@ -245,7 +250,10 @@ impl Transactions {
                 id: producer_id,
                 epoch,
             } = event.producer;
-            if let Some(marker) = event.marker {
+            if event.commits_all {
+                self.open.clear();
+                self.oldest.clear();
+            } else if let Some(marker) = event.marker {
                 // The table may have evicted the producer while its marker was pending.
                 if let Some(known) = self.coordinator_epochs.get_mut(&producer_id) {
                     *known = marker.coordinator_epoch.max(*known);
@@ -289,6 +297,31 @@ impl Transactions {
         while let Some(&(_, producer_id)) = self.oldest.first() {
             self.end(producer_id, Outcome::Abort, offset.plus(-1));
         }
+    }
+
+    /// Whether a transaction that was open just before `offset` has been aborted, or is still open.
+    pub fn has_uncommitted_at(&self, offset: Offset) -> bool {
+        let mut aborted = self.aborted_in(offset, offset.plus(1));
+        aborted.any(|it| it.first_offset < offset.0) || self.has_open_before(offset)
+    }
+
+    pub fn has_open_before(&self, offset: Offset) -> bool {
+        self.oldest.first().is_some_and(|it| it.0 < offset.0)
+    }
+
+    /// The open transactions that a pending batch would continue or commit. If that batch belongs to a
+    /// later transaction, the open one has ended unseen.
+    pub fn open_and_continued(&self) -> impl Iterator<Item = ProducerEpoch> {
+        let mut next = BTreeMap::new();
+        for event in &self.pending {
+            next.entry(event.producer.id).or_insert(event.marker);
+        }
+
+        let continues =
+            |marker: &Option<Marker>| marker.is_none_or(|it| it.outcome == Outcome::Commit);
+        let open = self.open.values();
+        open.filter(move |it| next.get(&it.producer_id).is_some_and(continues))
+            .map(|it| ProducerEpoch::new(it.producer_id, it.epoch))
     }
 
     /// Forgets ranges that end before the log start.
@@ -365,7 +398,11 @@ impl Transactions {
     }
 
     /// The ranges that overlap the offsets `from..to`.
-    fn aborted_in(&self, from: Offset, to: Offset) -> impl Iterator<Item = &AbortedRange> {
+    pub(crate) fn aborted_in(
+        &self,
+        from: Offset,
+        to: Offset,
+    ) -> impl Iterator<Item = &AbortedRange> {
         let first = self.aborted.partition_point(|it| it.marker_offset < from.0);
         let last = self.aborted.partition_point(|it| it.stable_offset < to.0);
         let candidates = self

@@ -185,20 +185,27 @@ fn shortfall(layout: &Layout, moves: &[Place], purpose: Purpose) -> Option<Strin
     })
 }
 
+/// A node with little memory accepts a request for so many, with five replicas each.
+const PARTITIONS_PER_REQUEST: usize = 4000;
+
 pub(crate) async fn reassign(
     client: &Client,
     partitions: Vec<Reassignment>,
     purpose: Purpose,
 ) -> Result<(), CommandError> {
-    let (moves, unpins) = (ReassignPartitions { partitions }, purpose == Purpose::Unpin);
-    let results = match purpose {
-        Purpose::Place => client.call(Target::Controller, &moves).await?,
-        Purpose::Balance | Purpose::Drain(_) | Purpose::Unpin => {
-            client
-                .call(Target::Controller, &RebalancePartitions { moves, unpins })
-                .await?
-        }
-    };
+    let (unpins, mut results) = (purpose == Purpose::Unpin, Vec::new());
+    for page in partitions.chunks(PARTITIONS_PER_REQUEST) {
+        let partitions = page.to_vec();
+        let moves = ReassignPartitions { partitions };
+        results.extend(match purpose {
+            Purpose::Place => client.call(Target::Controller, &moves).await?,
+            Purpose::Balance | Purpose::Drain(_) | Purpose::Unpin => {
+                let call = RebalancePartitions { moves, unpins };
+                client.call(Target::Controller, &call).await?
+            }
+        });
+    }
+
     // Of several partitions that were there when their moves were planned, some may be deleted since.
     let is_planned = results.len() > 1;
     let is_deleted = |error: &ClientError| {

@@ -110,14 +110,17 @@ fn check_records(header: &BatchHeader, body: &[u8], late: &mut Option<String>) -
         }
     }
     let left = used.left();
-    (left > 0).then(|| format!("{left} bytes are left after the last of {walked} records"))
+    // The smallest batches of a gap have bytes, but no space for a record.
+    let is_gap = header.is_control() && header.is_imported();
+    (left > 0 && !is_gap)
+        .then(|| format!("{left} bytes are left after the last of {walked} records"))
 }
 
 /// The first record of a batch of the broker's own logs that the broker would not understand.
 pub(super) fn check_own(content: Content, header: &BatchHeader, batch: &[u8]) -> Option<String> {
     match content {
         Content::Clients => None,
-        Content::Groups if header.is_control() => None,
+        Content::Groups | Content::Transactions if header.is_control() => None,
         Content::Metadata => decode_batch(header, batch)
             .err()
             .map(|error| error.to_string()),

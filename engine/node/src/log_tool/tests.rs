@@ -142,6 +142,7 @@ impl Node {
     fn write_ledger(&self) {
         let header = BlockHeader {
             journal_released: 0,
+            journal_unreleased: 0,
             core: CoreId(0),
             run: 0,
             generation: 0,

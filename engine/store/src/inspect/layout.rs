@@ -158,7 +158,7 @@ const LEDGER_BLOCK: Layout = &[
     ("record_count", Shape::Little(2)),
     ("flags", Shape::LittleHex(2)),
     ("crc32c", Shape::LittleHex(4)),
-    ("reserved", Shape::Zeros(4)),
+    ("journal_unreleased", Shape::Little(4)),
     ("run", Shape::Little(8)),
     ("flush", Shape::Little(8)),
     ("completed_flush", Shape::Little(8)),
@@ -333,6 +333,7 @@ mod tests {
         };
         let header = BlockHeader {
             journal_released: 7,
+            journal_unreleased: 3,
             core: CoreId(1),
             run: 5,
             generation: 9,

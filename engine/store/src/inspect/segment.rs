@@ -288,7 +288,8 @@ fn wrong_field(header: &BatchHeader, is_compacted: bool) -> Option<String> {
             header.codec()
         ));
     }
-    if (header.is_transactional() || header.is_control())
+    // The smallest batches of a gap are control batches without a producer.
+    if (header.is_transactional() || header.is_control() && !header.is_imported())
         && !(header.is_transactional() && header.is_idempotent())
     {
         let attributes = header.attributes;

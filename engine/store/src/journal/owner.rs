@@ -5,11 +5,13 @@
 
 use std::error::Error;
 
-use highwater_base::disk::BootDisk;
+use highwater_base::disk::{BootDisk, DirectoryEntry};
+use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::mutants::mutant;
 use highwater_base::{ClusterId, CoreId, NodeId};
 
 use super::DIRECTORY;
+use super::block::decode;
 use super::image::{JournalError, at, list};
 use super::ring::FIRST_SEQUENCE;
 use crate::files::core_of;
@@ -138,14 +140,38 @@ pub fn find_mismatch(
     }
 
     let entries = list(boot, DIRECTORY)?;
-    let lacks_file = |core: u16| {
-        ledgers.journal_released(CoreId(core), run) >= FIRST_SEQUENCE
-            && !entries.iter().any(|it| core_of(&it.name) == Some(core))
+    let is_incomplete = |core: u16| {
+        let file = entries.iter().find(|it| core_of(&it.name) == Some(core));
+        let Some(file) = file else {
+            return ledgers.journal_released(CoreId(core), run) >= FIRST_SEQUENCE;
+        };
+        let last = ledgers.last_journal_block(CoreId(core), run);
+        last.is_some_and(|last| precedes(boot, file, (run, last))) && !mutant("J19")
     };
     let is_lost = owner.is_none_or(|it| {
-        it.run < run || it.run == run && (0..superblock.served_cores).any(lacks_file)
+        it.run < run || it.run == run && (0..superblock.served_cores).any(is_incomplete)
     });
     Ok((is_required && is_lost && !mutant("J02")).then_some(Mismatch::Lost { run }))
+}
+
+/// Whether a file was copied before it got the block with this run and sequence. A block that is corrupt or
+/// unreadable says nothing about that; it becomes a hole.
+fn precedes(boot: &dyn BootDisk, file: &DirectoryEntry, wanted: (u64, u64)) -> bool {
+    let Some(place) = wanted.1.checked_rem(file.size_bytes / BLOCK_BYTES as u64) else {
+        return true;
+    };
+    let (path, mut block) = (format!("{DIRECTORY}/{}", file.name), [0; BLOCK_BYTES]);
+    if boot
+        .read(&path, place * BLOCK_BYTES as u64, &mut block)
+        .is_err()
+    {
+        return false;
+    }
+
+    match decode(&block) {
+        Some((header, _)) => (header.run, header.sequence) < wanted,
+        None => block == [0; BLOCK_BYTES],
+    }
 }
 
 /// Begins a run after the replay, and returns its number. `superblock` is ready for

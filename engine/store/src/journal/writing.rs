@@ -286,6 +286,9 @@ impl Store {
             let flight = self.journal.writes.under_way.pop_front();
             let mut flight = flight.expect("looked at just now");
             self.journal.ring.note_durable_release(flight.released);
+            let blocks = (flight.written_bytes / BLOCK_BYTES) as u64;
+            self.ledger
+                .note_journal_written(flight.first_block + blocks);
             self.group_commit
                 .note_time(now, flight.issued_ns, flight.written_bytes);
             for (log, end) in flight.ends.drain(..) {

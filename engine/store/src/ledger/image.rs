@@ -23,8 +23,8 @@ pub struct LedgerImage {
     /// Durable ends and where they are, as far as the ledgers still tell.
     boundaries: BTreeMap<PartitionKey, Vec<(Offset, u64)>>,
     generations: BTreeMap<CoreId, u64>,
-    /// How far the journal of a core and a run is released.
-    journals_released: BTreeMap<(CoreId, u64), u64>,
+    /// How far the journal of a core and a run is released, and how many blocks follow.
+    journals: BTreeMap<(CoreId, u64), (u64, u32)>,
     unreadable: bool,
     runs: Runs,
     /// The latest run that any ledger is of.
@@ -93,9 +93,7 @@ impl LedgerImage {
                     // An older generation does not stand in for one that was damaged.
                     image.unreadable |= best.gap || damaged_snapshot > Some(best.number);
                     image.generations.insert(core, best.number);
-                    image
-                        .journals_released
-                        .insert((core, best.run), best.journal_released);
+                    image.journals.insert((core, best.run), best.journal);
                     let mut partitions = best.partitions();
                     if runs.served > 0 && best.run != runs.served {
                         // A clean stop of another run than the last.
@@ -211,10 +209,13 @@ impl LedgerImage {
     /// Blocks in front of this one are void in the journal that a core has written in a run.
     #[must_use]
     pub fn journal_released(&self, core: CoreId, run: u64) -> u64 {
-        self.journals_released
-            .get(&(core, run))
-            .copied()
-            .unwrap_or(0)
+        self.journals.get(&(core, run)).map_or(0, |it| it.0)
+    }
+
+    /// The last block that the marks rely on in that journal, if they rely on any.
+    pub(crate) fn last_journal_block(&self, core: CoreId, run: u64) -> Option<u64> {
+        let (released, unreleased) = self.journals.get(&(core, run))?;
+        released.checked_add(u64::from(unreleased.checked_sub(1)?))
     }
 
     pub(super) fn run(&self) -> u64 {
@@ -289,7 +290,8 @@ struct Generation {
     /// The run of the process that wrote its last block.
     run: u64,
     marks: Vec<Mark>,
-    journal_released: u64,
+    /// As in [`LedgerImage::journals`].
+    journal: (u64, u32),
     /// A block before the last one is damaged in both copies.
     gap: bool,
 }
@@ -389,11 +391,11 @@ impl Generation {
         let newest = numbers.into_iter().rev().find_map(|number| {
             let mut marks = Vec::new();
             let (mut contiguous, mut complete, mut last) = (0u32, false, 0u32);
-            let (mut run, mut journal_released) = (0, 0);
+            let (mut run, mut journal) = (0, (0, 0));
             for ((_, index), (header, found)) in blocks.range((number, 0)..=(number, u32::MAX)) {
                 contiguous += u32::from(*index == contiguous);
-                (run, journal_released) =
-                    (run, journal_released).max((header.run, header.journal_released));
+                let found_journal = (header.journal_released, header.journal_unreleased);
+                (run, journal) = (run, journal).max((header.run, found_journal));
                 complete |= header.flags & SNAPSHOT_ENDS != 0 && contiguous == *index + 1;
                 last = *index;
                 marks.extend_from_slice(found);
@@ -416,7 +418,7 @@ impl Generation {
                 number,
                 run,
                 marks,
-                journal_released,
+                journal,
                 gap,
             })
         });

@@ -32,6 +32,8 @@ pub(crate) struct Holes {
     forgotten_upto: Offset,
     /// Some other replica has no batches before this offset.
     peer_start: Offset,
+    /// Where the last batch ends that this process has made for a gap.
+    pub gap_end: Option<Offset>,
 }
 
 impl Holes {

@@ -1,6 +1,7 @@
 //! Batches that recovery did not find: the table learns of them out of their order, or never.
 
 use highwater_base::limits::PRODUCERS_PER_PARTITION_MAX;
+use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, Offset, Timestamp};
 
 use super::undo::Before;
@@ -67,6 +68,14 @@ impl ProducerTable {
             noted.before = Some(Before::of(producer));
             (producer.epoch, producer.last_used_ms) = (epoch, last_used_ms);
             batch.into_iter().for_each(|batch| producer.push(batch));
+        }
+    }
+
+    /// An operator has given up the batches at `offset`.
+    pub(super) fn note_gap(&mut self, offset: Offset) {
+        if !mutant("J24") {
+            self.allow_gaps_since(offset);
+            self.gap_at = self.gap_at.max(offset);
         }
     }
 

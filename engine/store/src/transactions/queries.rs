@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use highwater_base::mutants::mutant;
 use highwater_base::transaction::ProducerEpoch;
 use highwater_base::{Offset, Timestamp};
 
@@ -58,8 +59,17 @@ impl UnmarkedTransaction {
 
 impl Log {
     #[inline]
-    fn transactions(&self) -> Option<&Transactions> {
+    pub(crate) fn transactions(&self) -> Option<&Transactions> {
         self.producers.as_ref()?.transactions.as_deref()
+    }
+
+    /// Whether a start has to replay the log. No snapshot says that a transaction spans a gap.
+    pub(crate) fn forbids_snapshots(&self) -> bool {
+        let gap_at = self.producers.as_ref().map_or(Offset::ZERO, |it| it.gap_at);
+        let spans_gap = self
+            .transactions()
+            .is_some_and(|it| it.has_open_before(gap_at));
+        self.holes.forbid_snapshots() || spans_gap && !mutant("J27")
     }
 
     pub(crate) fn transactions_mut(&mut self) -> Option<&mut Transactions> {
@@ -159,6 +169,16 @@ impl Store {
             unmarked.extend(after.map(|it| (it.producer.id, it)));
         }
         unmarked
+    }
+
+    /// A transaction that began before this offset and is still open may have lost its marker to a gap.
+    #[must_use]
+    #[inline]
+    pub fn last_gap(&self, log: LogId) -> Offset {
+        self.logs[log]
+            .producers
+            .as_ref()
+            .map_or(Offset::ZERO, |it| it.gap_at)
     }
 
     /// The end of the last hole that may hide markers.

@@ -53,6 +53,7 @@ fn the_state_equals_a_search_of_the_committed_log() {
                             coordinator_epoch: 0,
                         });
                     let event = Event {
+                        commits_all: false,
                         offset: Offset(log.len() as i64),
                         producer,
                         at_ms: 0,

@@ -205,3 +205,46 @@ fn an_essential_log_does_not_depend_on_another_device() {
         assert_eq!(world.store.settled_end(log), Offset(5), "{quorum:?}");
     }
 }
+
+#[test]
+fn a_copy_of_the_journal_that_is_older_than_the_marks_is_rejected() {
+    let mut world = World::new(config());
+    Superblock::format(&mut world.disk, CLUSTER, NodeId(1), DiskId([5; 16])).expect("room");
+    world.restart(config(), Keep::All);
+    let run = Owner::read(&world.disk)
+        .expect("readable")
+        .expect("claimed")
+        .run;
+    let mut superblock = Superblock::open(&world.disk).expect("readable");
+    (
+        superblock.journal_version,
+        superblock.served_run,
+        superblock.served_cores,
+    ) = (2, run, 1);
+    let log = world.create(spec(0, LogConfig::default()));
+
+    let path = "journal/core-0";
+    let produce_and_copy = |world: &mut World| {
+        produce(world, log, 3);
+        world.pass_ms(1_000);
+        world.settle();
+        let mut copy = Vec::new();
+        world.disk.damage(path, |bytes| copy = bytes.to_vec());
+        copy
+    };
+    let (older, newer) = (produce_and_copy(&mut world), produce_and_copy(&mut world));
+    let corrupt: Vec<u8> = newer.iter().map(|byte| byte ^ 1).collect();
+
+    let ledgers = LedgerImage::read(&world.disk).expect("readable");
+    for (copy, expected) in [
+        (older, Some(Mismatch::Lost { run })),
+        (newer, None),
+        (corrupt, None),
+    ] {
+        world
+            .disk
+            .damage(path, |bytes| bytes.copy_from_slice(&copy));
+        let found = journal::find_mismatch(&world.disk, &superblock, &ledgers);
+        assert_eq!(found.expect("readable"), expected);
+    }
+}

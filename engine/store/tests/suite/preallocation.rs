@@ -2,7 +2,7 @@
 
 use highwater_base::Offset;
 use highwater_base::volume::VolumeSpace;
-use highwater_store::{LogConfig, StoreConfig};
+use highwater_store::{AppendError, LogConfig, StoreConfig};
 
 use crate::support::disk::Keep;
 use crate::support::{Batch, World, spec};
@@ -46,4 +46,29 @@ fn an_idle_log_returns_its_reserved_space_when_little_is_free() {
         .recover(&image, spec(0, LogConfig::default()))
         .expect("it recovers");
     assert_eq!((report.end, report.holes), (Offset(20), vec![]));
+}
+
+#[test]
+fn an_overdrawn_volume_takes_only_essential_records() {
+    const SINCE_MS: i64 = 1234;
+    let config = StoreConfig::default();
+    let mut world = World::new(config.clone());
+    let [log, essential] =
+        [0, 1].map(|partition| world.create(spec(partition, LogConfig::default())));
+    world.store.set_essential(essential);
+    let batch = Batch::of(1, 100);
+    world.append(log, &batch).expect("room");
+    world.settle();
+
+    config.volume.set_overdrawn_since_ms(Some(SINCE_MS));
+    assert_eq!(world.append(log, &batch).err(), Some(AppendError::DiskFull));
+    world
+        .append(essential, &batch)
+        .expect("it may use the reserve");
+    assert!(world.store.lacks_room());
+    assert_eq!(world.store.disk_full_since_ms(log, 0), Some(SINCE_MS));
+
+    config.volume.set_overdrawn_since_ms(None);
+    world.append(log, &batch).expect("room");
+    assert!(!world.store.lacks_room());
 }

@@ -404,3 +404,25 @@ fn the_floor_outranks_retention_by_time_and_by_size() {
         );
     }
 }
+
+#[test]
+fn a_segment_that_only_a_future_timestamp_keeps_is_reported() {
+    const RETENTION_MS: u64 = 4000;
+    const HOUR_MS: u64 = 3_600_000;
+    let (mut world, log) = world_with(retained_for(RETENTION_MS as i64));
+    let kept = |world: &World| world.store.kept_by_future_timestamp(world.now, log);
+    let ahead_ms = world.now.wall_ms + HOUR_MS as i64;
+    append(&mut world, log, ahead_ms);
+    assert_eq!(kept(&world), None, "it is too young to expire anyway");
+
+    world.pass_ms(2 * RETENTION_MS);
+    world.settle();
+    assert_eq!(kept(&world), Some(Offset(1)));
+
+    world.pass_ms(HOUR_MS);
+    world.settle();
+    assert_eq!(
+        (kept(&world), world.store.log_start(log)),
+        (None, Offset(1))
+    );
+}

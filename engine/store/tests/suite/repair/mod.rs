@@ -1,6 +1,7 @@
 //! Holes are closed with what another replica has: whatever was damaged, in whatever order the disk works,
 //! and wherever a crash comes in between.
 
+mod gaps;
 mod last_segment;
 mod log_start;
 mod markers;
