@@ -13,7 +13,7 @@ from kit.messages import call
 from kit.mirrors import Mirror
 from kit.procedures import command, wait_until_whole
 from kit.queues import REJECT, Worker
-from kit.records import record_batch
+from kit.records import now_ms, record_batch
 from kit.waiting import until
 from security.setup import SETTINGS, new_site, serving
 from suite import needs
@@ -56,6 +56,23 @@ def wait_until_cleared(node):
     until(lambda: not any(views(node)), lambda: str(views(node)), 60, 0.2)
     command(node, "cluster", "status")
     assert {it["health"] for it in document(node, "topic", "list")} == {"ok"}
+
+
+def test_a_future_timestamp_that_delays_retention_is_named(args):
+    def delays():
+        conditions = document(node, "cluster", "status")["conditions"]
+        return [it for it in conditions if it["name"] == "retention-delayed"]
+
+    with running(args) as node, node.connect() as connection:
+        command(node, "topic", "create", "early", "--partitions=2", "--config=retention.ms=1000")
+        ahead = record_batch(timestamp=now_ms() + 50 * 60_000)
+        assert kafka.produce(connection, "early", ahead, 1) == (0, 0)
+        until(delays, "the condition shows", 60, 0.2)
+        (delay,) = delays()
+        assert delay["topics"] == ["early"] and "partition 1 before offset 1" in delay["cause"]
+
+        command(node, "topic", "delete-records", "early", "--partition", 1, "--before", 1, "--yes")
+        until(lambda: not delays(), "the remedy clears it", 60, 0.2)
 
 
 def test_a_missing_bucket_is_a_fault(args, path):

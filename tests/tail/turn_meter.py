@@ -2,7 +2,7 @@
 
 A step handles one input, runs one slice of a job, or ends a turn. A turn has all the steps between
 two waits for inputs, so it grows when a shard gets the CPU late. Most tests therefore judge steps.
-net/reactor/tests/slices.rs shows that a shard serves its inputs between two slices.
+net/reactor/tests/suite/slices.rs shows that a shard serves its inputs between two slices.
 
 The counts are calls of the C library, which need no hardware counters and hardly depend on the
 optimisation level. A loop that makes no such call is not counted: `perf/turns` times these tests.

@@ -31,5 +31,6 @@ pub mod request_order;
 pub mod response_sizes;
 pub mod shutdown;
 pub mod slab;
+pub mod timeouts;
 pub mod timestamp_lookup;
 pub mod unpacking;

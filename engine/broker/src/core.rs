@@ -389,7 +389,7 @@ impl Core {
         );
         let body_at = bytes.len();
         if let Err(error) = encode(self, &mut bytes) {
-            // Only a response beyond what its length fields hold gets here.
+            // Only a response beyond its length fields or its memory gets here.
             tracing::error!(%error, api = ?request.api_key, "a response could not be encoded");
             out.close(request.connection, CloseReason::new(error.to_string()));
             return None;

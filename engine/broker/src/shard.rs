@@ -9,6 +9,7 @@ mod handlers;
 mod inspection;
 mod invariants;
 mod ops;
+mod request_memory;
 mod service;
 pub mod shared_limits;
 mod simulation;
@@ -28,6 +29,7 @@ use crate::base::connections::Connections;
 use crate::base::identity::NodeIdentity;
 use crate::base::jobs::Jobs;
 use crate::base::log_map::LogMap;
+use crate::base::memory_budget::request_bytes_max;
 use crate::base::message::{CoreCounters, Message};
 use crate::base::meters::Meters;
 use crate::base::offline::OfflinePartitions;
@@ -146,6 +148,7 @@ impl Shard {
                 tiers: tiering::of_core(config, parts.group_id_seed),
                 bucket_lookups: Vec::new(),
                 audit: AuditState::default(),
+                unpacking: Unpacking::new(request_bytes_max(config)),
                 node: parts.node,
                 image: parts.image,
                 table: parts.table,
@@ -159,7 +162,6 @@ impl Shard {
                 store: parts.store,
                 logs: LogMap::default(),
                 reads: Slab::default(),
-                unpacking: Unpacking::default(),
                 meters: Meters::default(),
                 counters: CoreCounters {
                     core: parts.core.0,

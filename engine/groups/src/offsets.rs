@@ -3,7 +3,7 @@
 
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::ProducerEpoch;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use highwater_base::{ErrorCode, Now};
@@ -514,14 +514,22 @@ fn visible(slot: &Slot<StoredOffset>) -> Option<&StoredOffset> {
     }
 }
 
+/// An offset with long metadata is returned only once, or a short request could ask for gigabytes.
 fn fetch_some(offsets: &Offsets, topics: TopicPartitions) -> Vec<(Arc<str>, Vec<FetchedOffset>)> {
+    const SHORT_METADATA_BYTES: usize = 32;
+
+    let mut long_ones = BTreeSet::new();
     let answers = topics.into_iter().map(|(topic, partitions)| {
         let slots = offsets.get(&topic);
-        let answers = partitions.into_iter().map(|partition| {
+        let mut answers = Vec::with_capacity(partitions.len());
+        for partition in partitions {
             let slot = slots.and_then(|slots| slots.get(&partition));
-            fetched(partition, slot.and_then(|slot| visible(slot)))
-        });
-        let answers = answers.collect();
+            let stored = slot.and_then(|slot| visible(slot));
+            let long = stored.filter(|it| it.metadata.len() > SHORT_METADATA_BYTES);
+            if long.is_none_or(|it| long_ones.insert(std::ptr::from_ref(it))) || mutant("M23") {
+                answers.push(fetched(partition, stored));
+            }
+        }
         (topic, answers)
     });
     answers.collect()

@@ -19,6 +19,7 @@ pub mod preview;
 mod reassign;
 mod restore;
 mod rollback_marks;
+mod room;
 mod security;
 mod tiers;
 
@@ -33,6 +34,7 @@ use self::internal_topics::internal_topic_config;
 use self::placement::{Wanted, replicas_of};
 pub use self::reassign::known_partition;
 use self::reassign::{delete_records, elect_preferred, finalize, unregister};
+use self::room::Room;
 use super::change::{
     Assignments, Change, ChangeError, ChangeOutcome, Changed, ConfigChange, ConfigOperation,
     ConfigTarget, Deletion, NewTopic, Origin,
@@ -88,6 +90,8 @@ pub struct ControllerConfig {
     pub metadata_nodes: Vec<i32>,
     pub topics_max: usize,
     pub partitions_max: usize,
+    /// The memory for topics and replicas, which every node is assumed to have.
+    pub partition_memory_bytes: usize,
 }
 
 /// The one place that changes metadata.
@@ -281,7 +285,7 @@ impl Controller {
     ) -> ChangeOutcome {
         let repeated = repeated(topics.iter().map(|topic| topic.name.as_str()));
         let mut loads = image.cluster.core_loads();
-        let (mut created, mut added) = (0, 0usize);
+        let mut room = Room::default();
         let (mut names, slot) = (BTreeSet::new(), &mut image.next_core_slot());
         topics
             .iter()
@@ -293,10 +297,9 @@ impl Controller {
                 {
                     return collides(&topic.name, "another one of the request");
                 }
-                self.check_room(image, created + 1, added + partitions as usize)?;
+                room.check_counts(&self.config, image, (1, partitions as usize))?;
                 let overrides = new_overrides(topic, image)?;
                 names.extend(unified(&topic.name));
-                (created, added) = (created + 1, added + partitions as usize);
                 let topic_id = restored_id.unwrap_or_else(|| self.new_topic_id(image));
                 *slot = self.first_slot(topic, *slot);
                 let wanted = Wanted {
@@ -307,6 +310,7 @@ impl Controller {
                     assignments: assigned(topic),
                     overrides: &overrides,
                 };
+                room.take(self, image, &wanted)?;
                 let replication_factor = self.place(image, &wanted, &mut loads, records)?;
                 records.push(MetadataRecord::Topic {
                     topic_id: topic_id.0,
@@ -339,28 +343,6 @@ impl Controller {
         let cores = self.config.cores as u32;
         let ahead = (core as u32 + cores - next % cores) % cores;
         next.wrapping_add(ahead)
-    }
-
-    /// Whether the node has room for so many more.
-    fn check_room(
-        &self,
-        image: &Image,
-        topics_added: usize,
-        partitions_added: usize,
-    ) -> Result<(), ChangeError> {
-        let config = &self.config;
-        if image.topic_count() + topics_added <= config.topics_max
-            && image.partition_count() + partitions_added <= config.partitions_max
-        {
-            return Ok(());
-        }
-        refuse(
-            ErrorCode::PolicyViolation,
-            format!(
-                "this node holds at most topics_max={} topics and partitions_max={} partitions",
-                config.topics_max, config.partitions_max
-            ),
-        )
     }
 
     fn check_new_topic(&self, topic: &NewTopic, image: &Image) -> Result<u32, ChangeError> {
@@ -396,7 +378,7 @@ impl Controller {
     ) -> ChangeOutcome {
         let repeated = repeated(topics.iter().map(|(name, ..)| name.as_str()));
         let mut loads = image.cluster.core_loads();
-        let mut added = 0usize;
+        let mut room = Room::default();
         topics
             .iter()
             .map(|(name, total, assignments)| {
@@ -407,8 +389,7 @@ impl Controller {
                     mirrored_topics::check_unmirrored(topic)?;
                 }
                 let more = self.check_growth(image, topic, *total, assignments.as_ref())?;
-                self.check_room(image, 0, added + more)?;
-                added += more;
+                room.check_counts(&self.config, image, (0, more))?;
                 let wanted = Wanted {
                     topic_id: topic.id,
                     partitions: topic.partitions..*total as u32,
@@ -417,6 +398,7 @@ impl Controller {
                     assignments: assignments.iter().flatten().map(Vec::as_slice).collect(),
                     overrides: &topic.overrides,
                 };
+                room.take(self, image, &wanted)?;
                 self.place(image, &wanted, &mut loads, records)?;
                 records.push(MetadataRecord::Partitions {
                     topic_id: topic.id.0,

@@ -30,7 +30,8 @@ use highwater_consensus::Partition;
 use highwater_membership::{Change, Cluster, Record, core_of_slot};
 
 pub use self::names::{is_internal, is_topic_name, unified};
-pub use self::sharing::Derived;
+pub(crate) use self::sharing::metadata_bytes;
+pub use self::sharing::{Derived, REPLICA_BYTES};
 pub use self::snapshot::SnapshotPart;
 use super::record::MetadataRecord;
 use crate::config::broker::{DynamicConfig, Layer};

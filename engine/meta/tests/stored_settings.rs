@@ -17,6 +17,7 @@ fn apply(image: &mut Image, change: Change) -> bool {
         metadata_nodes: Vec::new(),
         topics_max: 10,
         partitions_max: 10,
+        partition_memory_bytes: usize::MAX,
     };
     let mut controller = Controller::new(config, 1);
     let origin = Origin {

@@ -63,6 +63,14 @@ metrics! {
     /// CPU time. `idle = "spin"` counts as busy.
     Counter "highwater_process_cpu_seconds_total" node(|it| it.process.cpu_seconds)
         "Processor time of all threads."
+    /// Periods of the cgroup's CPU limit, those in which it stopped the node, and for how long. They are of
+    /// the nearest cgroup with a limit, and absent if none reports them.
+    Counter "highwater_cgroup_cpu_periods_total" if_known(|it| it.process.cpu_periods)
+        "Periods of the cgroup's CPU limit in which it has run."
+    Counter "highwater_cgroup_cpu_throttled_periods_total" if_known(|it| it.process.cpu_throttled_periods)
+        "Periods in which the cgroup has used up its CPU quota."
+    Counter "highwater_cgroup_cpu_throttled_seconds_total" if_known(|it| it.process.cpu_throttled_seconds)
+        "Time for which the cgroup's CPU limit has stopped it, summed over CPUs."
     /// One per core, and helpers, of which up to 64 per core do disk I/O.
     Gauge "highwater_process_threads" node(|it| it.process.threads) "Threads of the process."
     /// Unix time of the start.
@@ -118,9 +126,10 @@ metrics! {
     /// Metadata records that only other nodes have applied. While above 0, leaders may be stale.
     Gauge "highwater_gossip_metadata_lag_records" node(|it| it.cluster().metadata_lag_records)
         "Records of the metadata log that another node has applied and this one has not."
-    /// Of the whole cluster (`OfflinePartitionsCount`); aggregate with `max`.
+    /// Of the whole cluster (`OfflinePartitionsCount`); aggregate with `max`. Absent while this node lags
+    /// in the metadata.
     Gauge "highwater_partitions_without_leader"
-        node(|it| it.damage.iter().map(|core| core.replicas.without_leader).sum::<u64>())
+        if_known(|it| it.cluster().judge_leaders(it.damage.iter().map(|core| &core.replicas)))
         "Partitions of the cluster without a leader that this node can reach."
     /// By `core` (`LeaderCount`).
     Gauge "highwater_partitions_led" damage(|it| it.replicas.led) "Partitions that a core leads."

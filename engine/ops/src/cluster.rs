@@ -51,6 +51,18 @@ pub(crate) fn caught_up(cores: &[CoreFigures]) -> Result<(), NotReady> {
     }
 }
 
+impl ClusterFigures {
+    /// The partitions without a reachable leader, by the figures of some cores. `None` on a node that lags
+    /// in the metadata: it may not know the new leaders, so the others judge.
+    pub(crate) fn judge_leaders<'a>(
+        &self,
+        of_cores: impl IntoIterator<Item = &'a ReplicaFigures>,
+    ) -> Option<u64> {
+        let counts = of_cores.into_iter().map(|it| it.without_leader);
+        (self.metadata_lag_records == 0).then(|| counts.sum())
+    }
+}
+
 /// What is refused because nodes are gone.
 pub(crate) fn refusals(cores: &[CoreFigures], replicas: &ReplicaFigures) -> Vec<Refusal> {
     let Some(cluster) = known(cores) else {
@@ -72,9 +84,9 @@ pub(crate) fn refusals(cores: &[CoreFigures], replicas: &ReplicaFigures) -> Vec<
              is down; start the nodes that are down",
         ));
     }
-    if replicas.without_leader > 0 {
+    if let Some(without_leader @ 1..) = cluster.judge_leaders([replicas]) {
         refusals.push(refusal(
-            format!("everything about {} partition(s)", replicas.without_leader),
+            format!("everything about {without_leader} partition(s)"),
             "they have no reachable leader, and resume when a majority of their replicas is up",
         ));
     }
@@ -264,6 +276,22 @@ mod tests {
             r#"highwater_partitions_under_min_isr{core="0"} 2"#,
         ];
         assert_lines(&exposed(&cores, replicas), &lines);
+    }
+
+    #[test]
+    fn a_node_that_lags_in_the_metadata_reports_no_missing_leaders() {
+        let cores = cores(ClusterFigures {
+            joined: true,
+            coordinator: Some(2),
+            metadata_lag_records: 1,
+            ..ClusterFigures::default()
+        });
+        let replicas = ReplicaFigures {
+            without_leader: 7,
+            ..ReplicaFigures::default()
+        };
+        assert!(refusals(&cores, &replicas).is_empty());
+        assert!(!exposed(&cores, replicas).contains("\nhighwater_partitions_without_leader "));
     }
 
     #[test]

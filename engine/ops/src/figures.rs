@@ -17,7 +17,7 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 
 use self::compaction::{CleanerFigures, CompactionFigures, TopicCompaction};
-pub use self::damage::{DamageFigures, DamagedPartition, ReplicaFigures};
+pub use self::damage::{DamageFigures, DamagedPartition, KeptPartition, ReplicaFigures};
 pub use self::distribution::{Distribution, LADDER_NS};
 pub use self::groups::{
     CommittedOffset, GroupFigures, GroupsPage, MEMBERS_LISTED_MAX, MemberFigures,
@@ -307,6 +307,8 @@ pub struct CoreFigures {
     pub is_retention_unconfirmed: bool,
     /// An estimate of the node's memory for topics and partitions.
     pub metadata_bytes: u64,
+    /// An estimate of the memory of this core's replicas.
+    pub replica_bytes: u64,
     /// The groups and topics of some queues whose dead letters cannot be written.
     #[serde(skip)]
     pub stalled_letters: Vec<(String, String)>,
@@ -533,6 +535,13 @@ pub struct ProcessFigures {
     pub open_descriptors: u64,
     pub descriptors_max: u64,
     pub cpu_seconds: f64,
+    /// What the CPU limit of its control group has cost; `None` if no group reports that.
+    #[serde(skip)]
+    pub cpu_periods: Option<u64>,
+    #[serde(skip)]
+    pub cpu_throttled_periods: Option<u64>,
+    #[serde(skip)]
+    pub cpu_throttled_seconds: Option<f64>,
     pub threads: u64,
     /// Log lines that could not be written, or came faster than they could.
     pub log_lines_lost: u64,

@@ -75,7 +75,15 @@ impl Snapshot<'_> {
             pool: "metadata",
             bytes_max: self.cores.first().map_or(0, |core| core.metadata_bytes),
         };
-        self.node.memory_budget.iter().cloned().chain([metadata])
+        let replicas = MemoryPool {
+            pool: "replicas",
+            bytes_max: self.cores.iter().map(|core| core.replica_bytes).sum(),
+        };
+        self.node
+            .memory_budget
+            .iter()
+            .cloned()
+            .chain([metadata, replicas])
     }
 
     pub(crate) fn aggregated_topics(&self) -> u64 {
@@ -146,6 +154,13 @@ impl Samples<'_> {
 
     pub fn node<N: Number>(&mut self, value: fn(&Snapshot<'_>) -> N) {
         self.put(&[], value(self.of));
+    }
+
+    /// An unknown value has no sample.
+    pub fn if_known<N: Number>(&mut self, value: fn(&Snapshot<'_>) -> Option<N>) {
+        if let Some(value) = value(self.of) {
+            self.put(&[], value);
+        }
     }
 
     /// For what every core knows of the node; core 0 knows it first.

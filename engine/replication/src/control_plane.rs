@@ -53,6 +53,8 @@ pub struct ControlPlane {
     pub(crate) joining: Joining,
     pub(crate) controller_timing: highwater_membership::Timing,
     pub(crate) office: ControllerRole,
+    /// Its elections in a row after which it did not become the active controller in time.
+    failed_activations: u32,
     pub(crate) upkeep: VoterUpkeep,
     /// The lease that was over when the controller had something to do: it waits for another one.
     outlived_ns: Option<u64>,
@@ -105,6 +107,7 @@ impl ControlPlane {
             member: Member::new(start.registration),
             controller_timing: start.controller_timing,
             office: ControllerRole::None,
+            failed_activations: 0,
             upkeep: VoterUpkeep::default(),
             outlived_ns: None,
             leader: None,
@@ -403,9 +406,9 @@ impl ControlPlane {
             self.upkeep.check_at_ns = 0;
         }
         if let Record::ControllerElected { node, term } = record {
-            let is_mine =
-                matches!(self.office, ControllerRole::Elected(elected) if elected == *term);
-            if is_mine && *node == self.me.node {
+            if let ControllerRole::Elected { term: own, .. } = self.office
+                && (own, self.me.node) == (*term, *node)
+            {
                 self.activate(now, cluster, out);
             }
             // Now it listens, whenever this node has heard of it.
@@ -528,7 +531,7 @@ impl ControlPlane {
             ControllerRole::Active(_) if self.outlived_ns == Some(self.lease_until_ns()) => None,
             ControllerRole::Active(controller) => controller.deadline_ns(),
             ControllerRole::None
-            | ControllerRole::Elected(_)
+            | ControllerRole::Elected { .. }
             | ControllerRole::AwaitsUpgrade { .. }
             | ControllerRole::Upgrading => None,
         };

@@ -202,6 +202,7 @@ impl Replicator {
         if condition.is_some() || health.is_in_maintenance || is_outdone && now.reached(yield_ns) {
             control.step_down(now, step.store, condition.is_none(), &mut self.local.out);
         }
+        control.yield_if_inactive(now, step.store, &mut self.local.out);
         // A link counts as missing from the second look on.
         let others = step.cluster.nodes().map(|it| it.incarnation.node);
         let unlinked =

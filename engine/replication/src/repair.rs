@@ -223,7 +223,10 @@ impl Replicator {
             read,
             Some(Err(ReadError::Hole { .. } | ReadError::Unreadable { .. }))
         );
-        let batches = (!is_corrupt).then(|| pieces.into_iter().map(send_piece));
+        // A follower that ends before its leader's hole can never copy those records.
+        let is_short =
+            partition != self.local.metadata && log.is_some_and(|log| store.log_end(log) <= from);
+        let batches = (!is_corrupt && !is_short).then(|| pieces.into_iter().map(send_piece));
         link.found(step.now, partition, from, batches, step.out);
         if let (Some(log), Some(Err(ReadError::OutOfRange { log_start, .. }))) = (log, read)
             && from < log_start

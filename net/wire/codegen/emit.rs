@@ -9,7 +9,7 @@ pub fn messages(apis: &[Api]) -> String {
     let mut out = String::new();
     api_table(&mut out, apis);
     throttle_table(&mut out, apis);
-    walk_request(&mut out, apis);
+    count_request(&mut out, apis);
     for api in apis {
         let _ = writeln!(out, "/// {} (key {}).", api.name, api.key);
         let _ = writeln!(out, "pub mod {} {{", snake(&api.name));
@@ -87,18 +87,59 @@ fn api_table(out: &mut String, apis: &[Api]) {
     out.push_str("        }\n    }\n}\n\n");
 }
 
-/// Decoding by the number of the API, for the walk of a request whose fields are not needed.
-fn walk_request(out: &mut String, apis: &[Api]) {
-    out.push_str("pub(crate) fn walk_request(api_key: ApiKey, version: i16, body: &[u8]) -> ");
-    out.push_str("Result<(), prelude::DecodeError> {\n    match api_key {\n");
-    for Api { name, .. } in apis {
-        let module = snake(name);
+/// Decodes a request by the number of its API, and counts its entries.
+fn count_request(out: &mut String, apis: &[Api]) {
+    out.push_str("pub(crate) fn count_request(api_key: ApiKey, version: i16, body: &[u8], ");
+    out.push_str("entries: &mut crate::entries::Entries) -> Result<(), prelude::DecodeError> {\n");
+    out.push_str("    match api_key {\n");
+    for api in apis {
+        let (name, module) = (&api.name, snake(&api.name));
+        let counts = count_struct(api, &format!("{name}Request"));
+        let binding = if counts.is_empty() { "_" } else { "item" };
         let _ = writeln!(
             out,
-            "        ApiKey::{name} => {module}::{name}Request::parse(version, body).map(|_| ()),"
+            "        ApiKey::{name} => {{ let {binding} = {module}::{name}Request::parse(version, body)?; \
+             {counts} }}"
         );
     }
-    out.push_str("    }\n}\n\n");
+    out.push_str("    }\n    Ok(())\n}\n\n");
+}
+
+/// The statements that count the entries within `item`, a value of this struct.
+fn count_struct(api: &Api, name: &str) -> String {
+    let found = api.structs.iter().filter(|item| item.name == name);
+    let statements = found.flat_map(|item| &item.fields).map(|field| {
+        let (name, counts) = (&field.name, count_value(api, &field.kind));
+        if counts.is_empty() {
+            counts
+        } else if field.nullable.is_some() {
+            format!("if let Some(item) = item.{name} {{ {counts} }} ")
+        } else {
+            format!("{{ let item = item.{name}; {counts} }} ")
+        }
+    });
+    statements.collect()
+}
+
+/// The same for a value of any type.
+fn count_value(api: &Api, kind: &Type) -> String {
+    if let Type::Struct(name) = kind {
+        return count_struct(api, name);
+    }
+    let Type::Array(element) = kind else {
+        return String::new();
+    };
+
+    let is_row = matches!(**element, Type::Struct(_) | Type::String);
+    let mut counts = format!(
+        "entries.{} += item.len(); ",
+        if is_row { "rows" } else { "numbers" }
+    );
+    let inner = count_value(api, element);
+    if !inner.is_empty() {
+        let _ = write!(counts, "for item in item {{ {inner} }} ");
+    }
+    counts
 }
 
 struct Emitter<'a> {

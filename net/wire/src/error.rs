@@ -35,6 +35,11 @@ pub enum EncodeError {
         length: usize,
         allowed: usize,
     },
+    /// Larger than the memory that its sender has for it.
+    #[error(
+        "the response exceeds {allowed} bytes, half of all receive_buffers_mb; ask for less at a time"
+    )]
+    TooLarge { allowed: usize },
     /// Null in a version that has no null here.
     #[error("{field} is null, which its version does not allow")]
     Null { field: &'static str },

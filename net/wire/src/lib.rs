@@ -19,6 +19,7 @@ pub mod array;
 pub mod batch_walk;
 pub mod compression;
 pub mod current_leader;
+pub mod entries;
 pub mod error;
 pub mod fetch_response;
 pub mod header;

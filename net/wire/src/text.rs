@@ -7,9 +7,10 @@
 
 use std::cell::RefCell;
 
+use crate::ApiKey;
+use crate::entries::Entries;
 use crate::error::DecodeError;
 use crate::writer::put_string;
-use crate::{ApiKey, walk_request};
 
 /// Texts of one request that are mended. What a request costs is bounded with it: each text may be
 /// written three times as long.
@@ -56,7 +57,7 @@ pub(crate) fn note(prefixed: &[u8], text: &[u8], flexible: bool) -> bool {
 /// What else is wrong with it; a text that is too long when it is mended; more than 1000 of them.
 pub fn mend_request(api_key: ApiKey, version: i16, body: &[u8]) -> Result<Vec<u8>, DecodeError> {
     FOUND.set(Some(Vec::new()));
-    let walked = walk_request(api_key, version, body);
+    let walked = Entries::of_request(api_key, version, body);
     let found = FOUND.take().unwrap_or_default();
     walked?;
     let front = body.as_ptr() as usize;

@@ -60,6 +60,8 @@ pub struct Unpacker {
     at: usize,
     unpacked: u64,
     bytes_max: u64,
+    /// The unpacked bytes that a codec may keep at once: a window of zstd, or a block of snappy.
+    pub memory_bytes_max: usize,
     /// See [`Unpacker::take_work`].
     work: usize,
     out: Vec<u8>,
@@ -78,6 +80,7 @@ impl Default for Unpacker {
             at: 0,
             unpacked: 0,
             bytes_max: 0,
+            memory_bytes_max: usize::MAX,
             work: 0,
             out: Vec::new(),
             inflate: None,
@@ -111,7 +114,8 @@ impl Unpacker {
         (self.at, self.unpacked, self.bytes_max) = (0, 0, bytes_max as u64);
     }
 
-    fn give_back(&mut self) {
+    /// Frees large buffers. The current batch cannot be continued afterwards, unless it has ended.
+    pub fn give_back(&mut self) {
         if self.out.len() > KEPT_BYTES_MAX {
             self.out = Vec::new();
         }
@@ -174,6 +178,13 @@ impl Unpacker {
         CompressionError::TooLarge {
             codec: self.codec.name(),
             allowed: self.bytes_max as usize,
+        }
+    }
+
+    fn too_wide(&self) -> CompressionError {
+        CompressionError::TooLarge {
+            codec: self.codec.name(),
+            allowed: self.memory_bytes_max,
         }
     }
 
@@ -292,7 +303,15 @@ impl Unpacker {
     fn zstd(&mut self, packed: &[u8]) -> Result<(usize, bool), CompressionError> {
         self.make_room(PIECE_BYTES);
         if self.stage == Stage::End && self.at == packed.len() {
+            self.give_back();
             return Ok((0, false));
+        }
+        // A window takes memory only as it is filled.
+        let is_wide = |context: &DCtx<'_>| {
+            context.sizeof().saturating_sub(KEPT_BYTES_MAX) > self.memory_bytes_max
+        };
+        if self.unpacked > self.memory_bytes_max as u64 && self.zstd.as_ref().is_some_and(is_wide) {
+            return Err(self.too_wide());
         }
         let broken = |code| damaged(Codec::Zstd, get_error_name(code));
         let context = match &mut self.zstd {
@@ -421,6 +440,7 @@ impl Unpacker {
                 return Ok(piece);
             }
         }
+        self.give_back();
         Ok((0, false))
     }
 
@@ -435,6 +455,9 @@ impl Unpacker {
         if length as u64 > possible {
             let reason = format!("{} bytes cannot decompress to {length}", block.len());
             return Err(damaged(Codec::Snappy, reason));
+        }
+        if length > self.memory_bytes_max {
+            return Err(self.too_wide());
         }
         self.make_room(length);
         let out = &mut self.out[..length];

@@ -6,9 +6,8 @@
 //! has ([`fit`]): defaults are reduced until it does, and what an operator wrote is never changed but
 //! refused where it cannot fit. A node that is ended by the kernel in the night is worse than none.
 //!
-//! The metadata has no fixed size, so the metrics add it as it is (`Image::memory_bytes`). Not counted: the
-//! page cache, which is the system's, and what grows with the number of local replicas
-//! (`idle_partition_bytes` in `docs/internals/benchmarking.md`).
+//! Topics and replicas get what the other pools leave (`partition_memory_bytes`), and the metrics add them
+//! as they are. The page cache is the system's, and is not counted.
 
 use highwater_base::limits::{
     ARENA_CHUNK_BYTES, ARENA_CHUNKS_AHEAD, DISK_OPERATIONS_MAX, MAILBOX_BYTES, TLS_SHARES,
@@ -32,6 +31,8 @@ const TLS_CONNECTION_BYTES: usize = 8 << 10;
 /// Responses get the receive buffers divided by the first, and their records by the second.
 const RESPONSE_SHARES: usize = 2;
 const UNSENT_RECORDS_SHARES: usize = 4;
+/// A request may take so much, however small that share is.
+pub(crate) const REQUEST_BYTES_MIN: usize = 16 << 20;
 /// Room for a chunk of the bucket for each of a dozen parties.
 const UNSENT_RECORDS_BYTES_MIN: usize = 32 << 20;
 /// A group with a few committed offsets. Raising `groups_max` raises the default memory of groups too.
@@ -117,6 +118,11 @@ fn revocations_bytes(config: &NodeConfig) -> usize {
         0 => 0,
         ports => REVOCATION_RELOAD_BYTES + ports * REVOCATION_LISTS_BYTES,
     }
+}
+
+/// The most that one request may need: a core's share of the pool for waiting requests and responses.
+pub(crate) fn request_bytes_max(config: &NodeConfig) -> usize {
+    ((config.receive_buffers_mb << 20) / RESPONSE_SHARES).max(REQUEST_BYTES_MIN)
 }
 
 impl MemoryBudget {
@@ -244,11 +250,34 @@ pub struct DoesNotFit {
     pub keys: String,
 }
 
-/// The configuration with its defaults reduced to what `limit` has room for.
+/// The configuration with its defaults reduced to what `limit` has room for, and with the rest of the
+/// memory as the limit of topics and replicas.
 ///
 /// # Errors
 /// What the operator wrote takes more than there is.
 pub fn fit(
+    config: &NodeConfig,
+    cores: usize,
+    limit: &MemoryLimit,
+) -> Result<NodeConfig, DoesNotFit> {
+    let mut fitted = fit_pools(config, cores, limit)?;
+    if fitted.partition_memory_bytes == 0 {
+        let pools = MemoryBudget::of(&fitted, cores).total_bytes() as u64;
+        let least = limit.bytes / 100 * (100 - TOTAL_PERCENT);
+        // The other half is for the page cache.
+        let rest = limit
+            .bytes
+            .saturating_sub(pools)
+            .clamp(least, limit.bytes / 2);
+        fitted.partition_memory_bytes = rest as usize;
+        fitted
+            .origins
+            .insert("partition_memory_bytes".to_owned(), Origin::Memory);
+    }
+    Ok(fitted)
+}
+
+fn fit_pools(
     config: &NodeConfig,
     cores: usize,
     limit: &MemoryLimit,
@@ -425,6 +454,24 @@ mod tests {
             assert!(mib < 512 || whole <= (mib << 20) * 9 / 10, "{mib}: {whole}");
             assert!(small.receive_buffers_mb << 20 >= 2 * small.frame_bytes_max);
         }
+    }
+
+    #[test]
+    fn topics_and_replicas_get_the_rest_of_the_memory() {
+        for mib in [512, 1024, 4096, 64 << 10] {
+            let fitted = fit(&configured(&[]), 1, &limit(mib)).expect("it fits");
+            let rest = fitted.partition_memory_bytes as u64;
+            let pools = MemoryBudget::of(&fitted, 1).total_bytes() as u64;
+            assert!(pools + rest <= mib << 20, "{mib}: {pools} and {rest}");
+            assert!(
+                (mib / 11..=mib / 2).contains(&(rest >> 20)),
+                "{mib}: {rest}"
+            );
+        }
+
+        let config = configured(&[("partition_memory_bytes", "1MiB")]);
+        let kept = fit(&config, 1, &limit(1024)).expect("it fits");
+        assert_eq!(kept.partition_memory_bytes, 1 << 20);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use highwater_meta::image::Derived;
 use highwater_meta::internal_topics::InternalTopic;
 use highwater_meta::{Change, ChangeOutcome, MetadataRecord};
 use highwater_ops::figures::compaction::CompactionFigures;
-use highwater_store::{DescribedProducer, Hole};
+use highwater_store::{DescribedProducer, Hole, Loss};
 use highwater_wire::Acks;
 use highwater_wire::produce_response::RecordError;
 
@@ -186,6 +186,15 @@ pub struct QueryPart {
     pub query: Query,
 }
 
+/// What `highwater partition accept-loss` asks of one replica.
+#[derive(Clone, Copy, Debug)]
+pub struct GapRequest {
+    pub loss: Loss,
+    /// The replica does nothing unless it knows how many bytes the hole had.
+    pub needs_size: bool,
+    pub validate_only: bool,
+}
+
 /// A question to one partition.
 #[derive(Clone, Debug)]
 pub enum Query {
@@ -203,6 +212,8 @@ pub enum Query {
     AcceptLoss,
     /// DeleteRecords with our tag: a pass of compaction over everything that is committed.
     Compact { accepts_loss: bool },
+    /// DeleteRecords with our tags: the front of this hole becomes a gap.
+    MakeGap(GapRequest),
     /// DescribeLogDirs: what the log takes on disk and where it begins and ends.
     LogSize,
     /// PreviewDeletion. The ages of the records count from `now`.

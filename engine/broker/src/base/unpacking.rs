@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use highwater_base::{BatchHeader, LookupMap, Now};
 use highwater_meta::config::TopicConfig;
 use highwater_store::LogId;
+use highwater_wire::compression::Codec;
 use highwater_wire::unpack::Unpacker;
 
 use crate::base::batch_check::{BatchCheck, Refusal};
@@ -78,6 +79,14 @@ pub struct WaitingSearch {
 }
 
 impl Unpacking {
+    /// Rejects batches whose decompression needs more than so many bytes at once.
+    pub fn new(memory_bytes_max: usize) -> Unpacking {
+        let mut new = Unpacking::default();
+        new.unpacker.memory_bytes_max = memory_bytes_max;
+        new.line_unpacker.memory_bytes_max = memory_bytes_max;
+        new
+    }
+
     /// Checks a batch if that is through at once; `None` if it has to wait in line.
     pub fn check_at_once(
         &mut self,
@@ -251,6 +260,11 @@ impl Unpacking {
         self.unpacker.take_work();
         self.turn_work = 0;
         self.is_line_overdue = self.is_waiting();
+        if self.line_unpacker.unpacked_bytes() > 0 && !self.is_waiting() {
+            // The last batch may have ended early, and left a large window behind.
+            self.line_unpacker.give_back();
+            self.line_unpacker.begin(Codec::None, 0);
+        }
         if self.is_waiting() && !self.lacks_memory() {
             jobs.request(Job::Unpacking);
         }

@@ -6,9 +6,9 @@
 //! gather: a mailbox holds fewer messages than a request may have queries. `query` gathers from
 //! partitions, `coordinator` from coordinators.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_base::{CoreId, ErrorCode};
+use highwater_base::{CoreId, ErrorCode, Now};
 use highwater_port::Outbox;
 
 use crate::base::message::{Message, ReplyTo};
@@ -81,6 +81,7 @@ pub struct Gather<R> {
     finish: Finish<R>,
     replies: Replies<R>,
     missing: usize,
+    deadline_ns: Option<u64>,
     /// Cores that have queries of it.
     pub cores: Vec<CoreId>,
 }
@@ -97,6 +98,7 @@ impl<R> Gather<R> {
                 replies: std::iter::repeat_with(|| None).take(queries).collect(),
             },
             missing: queries,
+            deadline_ns: None,
             cores: Vec::new(),
         }
     }
@@ -130,6 +132,8 @@ pub type LeavingReplies<R> = ((CoreId, u64), Vec<(u32, R)>);
 /// The gathers of one kind, and replies to those of other cores.
 pub struct Gathers<R> {
     open: Slab<Gather<R>>,
+    /// Of the open gathers that have one.
+    deadlines: BTreeSet<(u64, Key)>,
     leaving: BTreeMap<(CoreId, u64), Vec<(u32, R)>>,
 }
 
@@ -137,6 +141,7 @@ impl<R> Default for Gathers<R> {
     fn default() -> Gathers<R> {
         Gathers {
             open: Slab::default(),
+            deadlines: BTreeSet::new(),
             leaving: BTreeMap::new(),
         }
     }
@@ -155,7 +160,7 @@ impl<R> Gathers<R> {
     }
 
     /// Puts replies into their places: the gather, when none is missing any more. One that is gone with
-    /// its client has no place for them.
+    /// its client or its deadline has no place for them.
     pub fn fill(
         &mut self,
         ticket: u64,
@@ -172,12 +177,46 @@ impl<R> Gathers<R> {
         if gather.missing > 0 {
             return None;
         }
-        self.open.remove(key)
+        self.drop(key)
     }
 
     /// Nobody waits for it any more.
     pub fn drop(&mut self, key: Key) -> Option<Gather<R>> {
-        self.open.remove(key)
+        let gather = self.open.remove(key)?;
+        if let Some(at_ns) = gather.deadline_ns {
+            self.deadlines.remove(&(at_ns, key));
+        }
+        Some(gather)
+    }
+
+    /// Limits the wait of a gather, unless that is over already.
+    pub fn set_deadline(&mut self, key: Key, at_ns: u64) {
+        if let Some(gather) = self.open.get_mut(key) {
+            assert!(
+                gather.deadline_ns.replace(at_ns).is_none(),
+                "a gather has one deadline"
+            );
+            self.deadlines.insert((at_ns, key));
+        }
+    }
+
+    #[inline]
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.deadlines.first().map(|(at_ns, _)| *at_ns)
+    }
+
+    /// A gather whose deadline has passed, with `instead` for each missing reply. Call until there is none.
+    pub fn pop_overdue(&mut self, now: Now, instead: fn() -> R) -> Option<Gather<R>> {
+        let &(_, key) = self
+            .deadlines
+            .first()
+            .filter(|(at_ns, _)| now.reached(*at_ns))?;
+        let mut gather = self.drop(key).expect("a deadline ends with its gather");
+        for reply in &mut gather.replies.replies {
+            reply.get_or_insert_with(instead);
+        }
+        gather.missing = 0;
+        Some(gather)
     }
 
     /// A reply for another core, which leaves with the others of the turn.

@@ -29,12 +29,15 @@ const NO_BUCKET: &str = "this node has no tier_url; set it, and restart the node
 const WARNING_INTERVAL_MS: u64 = 10_000;
 
 pub(crate) fn of_core(node: &NodeConfig, seed: u64) -> Tiering {
-    let config = Config::new(
+    let mut config = Config::new(
         node.tier_memory_mb << 20,
         node.tier_object_bytes,
         node.tier_upload_interval_ms,
         node.delete_retention_hours * 3_600_000,
     );
+    config.transaction_ms_max = config
+        .transaction_ms_max
+        .max(node.transaction_max_timeout_ms);
     Tiering::new(config, !seed)
 }
 

@@ -104,9 +104,16 @@ impl Context<'_> {
         held: HeldRequest,
         encode: Encoder<Replies<QueryResult>>,
         parts: Vec<TopicQuery>,
+        timeout_ms: Option<i32>,
     ) {
-        self.queries
-            .gather(self.core, self.policies, held, encode, parts, self.out);
+        self.queries.gather(
+            self.core,
+            self.policies,
+            held,
+            encode,
+            (parts, timeout_ms),
+            self.out,
+        );
     }
 
     /// Responds with rows that need no query. `long_bytes` is the memory of a response that takes several
@@ -138,9 +145,16 @@ impl Context<'_> {
         }
 
         let parts = rows.next_queries(self.core, &request);
+        let timeout_ms = rows.timeout_ms;
         let (held, finish) = (HeldRequest::bare(request), rows.into_finish());
-        self.queries
-            .gather_for(self.core, self.policies, held, finish, parts, self.out);
+        self.queries.gather_for(
+            self.core,
+            self.policies,
+            held,
+            finish,
+            (parts, timeout_ms),
+            self.out,
+        );
     }
 
     /// Asks coordinators and responds with their rows, in slices if they are many.

@@ -210,6 +210,8 @@ pub struct Host<C: Coordinator> {
     own_mail: VecDeque<requests::Mail<C>>,
     /// The partitions that this core leads.
     logs: BTreeMap<u32, PendingWrites>,
+    /// No write of theirs is overdue before this time.
+    writes_due_ns: Option<u64>,
     loads: Loads,
     /// Requests that wait for a verification, with their logs. Connections bound them.
     unverified: Vec<(LogId, Ticket, C::Request)>,
@@ -230,6 +232,7 @@ impl<C: Coordinator> Host<C> {
             unsent: VecDeque::new(),
             own_mail: VecDeque::new(),
             logs: BTreeMap::new(),
+            writes_due_ns: None,
             loads: Loads::default(),
             unverified: Vec::new(),
             unconfirmed: BTreeMap::new(),
@@ -348,7 +351,9 @@ impl<C: Coordinator> Host<C> {
                 self.step(cx.now, Input::AcceptLoss(partition));
             }
             _ if !self.logs.contains_key(&partition) => return,
-            LogEvent::Marked(marker, appended) => return self.adopt(partition, marker, &appended),
+            LogEvent::Marked(marker, appended) => {
+                return self.adopt(cx.now, partition, marker, &appended);
+            }
             LogEvent::Resigns => self.resign(cx, partition),
             LogEvent::Confirmed => self.confirmed(cx, partition),
             LogEvent::Committed(offset) => self.committed(cx, partition, offset),
@@ -379,7 +384,11 @@ impl<C: Coordinator> Host<C> {
     }
 
     pub fn deadline_ns(&self) -> Option<u64> {
-        let deadlines = [self.coordinator.deadline_ns(), self.loads.retry_at_ns];
+        let deadlines = [
+            self.coordinator.deadline_ns(),
+            self.loads.retry_at_ns,
+            self.writes_due_ns,
+        ];
         earliest(deadlines)
     }
 
@@ -392,6 +401,7 @@ impl<C: Coordinator> Host<C> {
             self.input(cx, Input::Tick);
             self.coordinator.warn(cx.now, &cx.core.connections.accounts);
         }
+        self.expire_writes(cx);
         self.retry_loads(cx);
     }
 }

@@ -13,6 +13,7 @@ use std::any::Any;
 use std::collections::VecDeque;
 
 use highwater_base::Now;
+use highwater_base::mutants::mutant;
 use highwater_port::{Outbox, SendPiece};
 use highwater_wire::EncodeError;
 use highwater_wire::array::Element;
@@ -20,6 +21,7 @@ use highwater_wire::writer::put_array_length;
 
 use crate::base::connection::Answer;
 use crate::base::jobs::Job;
+use crate::base::memory_budget::request_bytes_max;
 use crate::base::message::{Message, QueryResult};
 use crate::base::request::{HeldRequest, Request};
 use crate::base::request_order::State;
@@ -38,6 +40,11 @@ pub trait Rows {
     /// The queries whose replies the next slice needs. Called once before each slice.
     fn next_queries(&mut self, _: &Core, _: &Request) -> Vec<TopicQuery> {
         Vec::new()
+    }
+
+    /// How long the replies to those queries may take, if the request says so.
+    fn timeout_ms(&self) -> Option<i32> {
+        None
     }
 
     /// Sends the requests to coordinators that the next slice needs. False if it needs none.
@@ -218,6 +225,7 @@ struct LongResponse {
     request: Request,
     rest: Box<dyn Rows>,
     encoded_rows: usize,
+    encoded_bytes: usize,
     pieces: Vec<SendPiece>,
     /// What the connection has been charged for the rows that are not encoded yet.
     prepaid_bytes: usize,
@@ -277,6 +285,7 @@ impl LongResponses {
             request,
             rest: rows,
             encoded_rows: 0,
+            encoded_bytes: 0,
             pieces: Vec::new(),
             prepaid_bytes,
             next: Next::Ask,
@@ -340,7 +349,8 @@ impl LongResponses {
                         Mail::Continues(held.request, results).send(core, out);
                     });
                     let held = HeldRequest::bare(request);
-                    queries.gather_for(core, policies, held, finish, parts, out);
+                    let timeout_ms = response.rest.timeout_ms();
+                    queries.gather_for(core, policies, held, finish, (parts, timeout_ms), out);
                 }
             }
             Next::Encode(Results::Partitions(replies)) => self.advance(core, at, &replies, out),
@@ -414,7 +424,14 @@ impl LongResponse {
             hold(core, &self.request, run.len() - prepaid);
 
             run.shrink_to_fit();
+            self.encoded_bytes += run.len();
             self.pieces.push(SendPiece::Bytes(run));
+        }
+
+        // A listing of the whole node may need the share of every core.
+        let allowed = request_bytes_max(&core.node.config) * core.cores;
+        if self.encoded_bytes > allowed && !mutant("M22") {
+            return Err(EncodeError::TooLarge { allowed });
         }
         Ok(())
     }

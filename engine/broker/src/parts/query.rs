@@ -5,6 +5,7 @@
 
 mod ages;
 mod deletions;
+mod gaps;
 mod in_bucket;
 mod list_offset;
 mod look_up;
@@ -21,7 +22,7 @@ use self::timestamps::OWN_SEARCH;
 use highwater_base::disk::DiskError;
 use highwater_base::mutants::mutant;
 use highwater_base::transaction::Marker;
-use highwater_base::{CoreId, Epoch, ErrorCode, Offset, TopicId};
+use highwater_base::{CoreId, Epoch, ErrorCode, Now, Offset, TopicId};
 use highwater_compaction::Request;
 use highwater_meta::change::Deletion;
 use highwater_port::Outbox;
@@ -33,6 +34,7 @@ use crate::base::partition_table::Owner;
 use crate::base::reads::{PendingLookup, PendingTrim};
 use crate::base::request::HeldRequest;
 use crate::base::slab::Slab;
+use crate::base::timeouts::deadline_ns;
 use crate::base::unpacking::{Waiting, WaitingSearch};
 use crate::core::access::Permit;
 use crate::core::gather::{Finish, Gather, Gathers, Replies};
@@ -87,19 +89,20 @@ impl Queries {
         self.trims.open(log);
     }
 
-    /// Sends all queries of a request; `encode` writes the response from their replies.
+    /// Sends all queries of a request; `encode` writes the response from their replies. `timeout_ms` is
+    /// that of the request.
     pub fn gather(
         &mut self,
         core: &mut Core,
         policies: &mut Policies,
         held: HeldRequest,
         encode: Encoder<Replies<QueryResult>>,
-        queries: Vec<TopicQuery>,
+        (queries, timeout_ms): (Vec<TopicQuery>, Option<i32>),
         out: &mut Outbox<Message>,
     ) {
         let finish: Finish<_> =
             Box::new(move |core, out, held, all| held.respond(core, out, encode, &all));
-        self.gather_for(core, policies, held, finish, queries, out);
+        self.gather_for(core, policies, held, finish, (queries, timeout_ms), out);
     }
 
     /// The same for a response that needs more than the request and the replies.
@@ -109,7 +112,7 @@ impl Queries {
         policies: &mut Policies,
         held: HeldRequest,
         finish: Finish<QueryResult>,
-        mut queries: Vec<TopicQuery>,
+        (mut queries, timeout_ms): (Vec<TopicQuery>, Option<i32>),
         out: &mut Outbox<Message>,
     ) {
         if queries.len() > QUERIES_MAX {
@@ -120,7 +123,13 @@ impl Queries {
         if queries.is_empty() {
             return gather.respond(core, out);
         }
-        let ticket = self.gathers.open(gather).to_ticket();
+        let key = self.gathers.open(gather);
+        if queries.iter().any(|(.., query)| may_wait(query)) && !mutant("B95") {
+            self.gathers
+                .set_deadline(key, deadline_ns(core.meters.now_ns(), timeout_ms));
+        }
+
+        let ticket = key.to_ticket();
         let mut elsewhere: BTreeMap<CoreId, Vec<QueryPart>> = BTreeMap::new();
         for (index, (topic, partition, query)) in queries.into_iter().enumerate() {
             let index = index as u32;
@@ -144,6 +153,19 @@ impl Queries {
         }
         for (owner, parts) in elsewhere {
             out.mail(owner, Message::Query { ticket, parts });
+        }
+    }
+
+    #[inline]
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.gathers.deadline_ns()
+    }
+
+    /// Responds to the requests whose timeouts have passed. What they wait for goes on.
+    pub fn expire(&mut self, core: &mut Core, now: Now, out: &mut Outbox<Message>) {
+        let timed_out = || QueryResult::Error(ErrorCode::RequestTimedOut);
+        while let Some(gather) = self.gathers.pop_overdue(now, timed_out) {
+            gather.respond(core, out);
         }
     }
 
@@ -198,7 +220,7 @@ impl Queries {
             | Query::Preview { .. } => core.check_knows_end(log),
             Query::EpochEnd { .. } | Query::AcceptLoss | Query::Abort(_) => core.check_leads(log),
             // Every replica has these.
-            Query::LogSize | Query::Producers => Ok(()),
+            Query::LogSize | Query::Producers | Query::MakeGap(_) => Ok(()),
         };
         if let Err(code) = may_answer {
             return self.reply(core, reply_to, QueryResult::Error(code), out);
@@ -226,6 +248,7 @@ impl Queries {
                 self.preview(core, reply_to, log, **proposal, now, out)
             }
             Query::Compact { accepts_loss } => Some(compact(core, policies, log, accepts_loss)),
+            Query::MakeGap(request) => Some(gaps::make(core, log, request)),
             Query::AcceptLoss => {
                 self.commands.push((reply_to, log, Command::AcceptLoss));
                 None
@@ -442,6 +465,22 @@ impl Queries {
         while let Some(((to, ticket), results)) = self.gathers.pop_leaving() {
             out.mail(to, Message::QueryDone { ticket, results });
         }
+    }
+}
+
+/// Whether the reply may have to wait for a disk or for the controller.
+fn may_wait(query: &Query) -> bool {
+    match query {
+        Query::ListOffset { timestamp, .. } => !matches!(*timestamp, LATEST | EARLIEST),
+        Query::DeleteRecords { .. }
+        | Query::Preview { .. }
+        | Query::AcceptLoss
+        | Query::Abort(_) => true,
+        Query::EpochEnd { .. }
+        | Query::Compact { .. }
+        | Query::MakeGap(_)
+        | Query::Producers
+        | Query::LogSize => false,
     }
 }
 

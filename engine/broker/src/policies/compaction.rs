@@ -134,6 +134,9 @@ impl Compaction {
 
     /// Asks for a pass over everything that is committed. False if the log is not compacted.
     pub fn request(&mut self, core: &mut Core, log: LogId, request: Request) -> bool {
+        if request.accepts_loss {
+            self.cleaner.limit_accepted_loss(&core.store, log);
+        }
         if request.accepts_loss
             && !core.store.awaits_repair(log)
             && self.cleaner.settings(log).is_some()

@@ -16,7 +16,7 @@ use crate::base::request::{Admission, Arrived, Request};
 use crate::parts::context::Context;
 use crate::shard::handlers::denial::is_denied;
 use crate::shard::handlers::handler_of;
-use crate::shard::{Owners, Shard};
+use crate::shard::{Owners, Shard, request_memory};
 
 /// About 2,000 partitions. Wider fetches take a slice each, so that their times do not add up in one turn.
 const URGENT_FETCH_BYTES_MAX: usize = 64 << 10;
@@ -110,9 +110,9 @@ impl Shard {
             body_at,
         };
         let (owners, mut cx) = self.split(now, out);
-        let handled = match handler_of(api_key)(&mut cx, owners, &arrived) {
+        let handled = match handle(&mut cx, owners, &arrived) {
             // Handlers decode the whole body before they do anything.
-            Err(DecodeError::Utf8 { .. }) => handle_mended(&mut cx, owners, &arrived),
+            Err(DecodeError::Utf8 { .. }) => handle_repaired(&mut cx, owners, &arrived),
             handled => handled,
         };
         handled.map_err(|error| {
@@ -120,6 +120,16 @@ impl Shard {
         })?;
         Ok(Admission::Begun)
     }
+}
+
+#[inline]
+fn handle(
+    cx: &mut Context<'_>,
+    owners: &mut Owners,
+    arrived: &Arrived<'_>,
+) -> Result<(), DecodeError> {
+    request_memory::check(cx.core, arrived)?;
+    handler_of(arrived.request.api_key)(cx, owners, arrived)
 }
 
 #[inline]
@@ -159,7 +169,7 @@ fn parse_header(bytes: &[u8]) -> Result<(RequestHeader<'_>, ApiKey, usize), Clos
 }
 
 /// Runs a request with texts that are not UTF-8, read as Kafka reads them.
-fn handle_mended(
+fn handle_repaired(
     cx: &mut Context<'_>,
     owners: &mut Owners,
     arrived: &Arrived<'_>,
@@ -168,8 +178,8 @@ fn handle_mended(
     let (header, body) = arrived.frame.bytes().split_at(arrived.body_at);
     let body = text::mend_request(request.api_key, request.version, body)?;
     Frame::show([header, &body].concat(), |frame| {
-        let mended = Arrived { frame, ..*arrived };
-        handler_of(request.api_key)(cx, owners, &mended)
+        let repaired = Arrived { frame, ..*arrived };
+        handle(cx, owners, &repaired)
     })
 }
 

@@ -399,6 +399,11 @@ impl BootFacts<'_> {
             }),
             topics_max: config.topics_max,
             partitions_max: config.partitions_max,
+            // It is still 0 if the node does not know its memory, which it has logged.
+            partition_memory_bytes: match config.partition_memory_bytes {
+                0 => usize::MAX,
+                bytes => bytes,
+            },
         };
         Controller::new(controller, self.seeds[0])
     }

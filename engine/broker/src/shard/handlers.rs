@@ -88,33 +88,6 @@ use crate::owners::metadata::changes::Response;
 use crate::parts::context::Context;
 use crate::shard::Owners;
 
-/// Entries (topics, partitions, groups, configuration keys) in one request. Each is held several times
-/// over until the response leaves, so that a frame full of them would take gigabytes.
-pub(crate) const REQUEST_ENTRIES_MAX: usize = 500_000;
-
-/// Limits the entries of a request. No client comes near the bound; beyond it even an
-/// answer with a row for each would be too much.
-fn check_entries(entries: impl IntoIterator<Item = usize>) -> Result<(), DecodeError> {
-    let found = entries.into_iter().fold(0usize, usize::saturating_add);
-    if found <= REQUEST_ENTRIES_MAX {
-        return Ok(());
-    }
-    Err(DecodeError::Invalid {
-        field: "number of entries",
-        found: found as i64,
-        allowed: "at most 500000 in one request",
-    })
-}
-
-/// Whether a list of topics and partitions is long enough to fail [`check_entries`]. It saves a usual
-/// request one walk.
-fn may_exceed_entries(arrived: &Arrived<'_>) -> bool {
-    /// The size of a topic without a name or partitions. No other entry is smaller.
-    const ENTRY_BYTES_MIN: usize = 3;
-
-    arrived.body().len() > REQUEST_ENTRIES_MAX * ENTRY_BYTES_MIN
-}
-
 /// The response of the only coordinator that had a request.
 fn answer_of<R>(replies: &Replies<R>) -> &R {
     replies.single().expect("there was one request")
@@ -184,15 +157,3 @@ mod config_tests;
 mod long_response_tests;
 #[cfg(test)]
 mod named_twice_tests;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_frame_full_of_entries_is_no_change_of_the_metadata() {
-        assert!(check_entries([REQUEST_ENTRIES_MAX - 1, 1].into_iter()).is_ok());
-        assert!(check_entries([REQUEST_ENTRIES_MAX, 1].into_iter()).is_err());
-        assert!(check_entries([usize::MAX, 1].into_iter()).is_err());
-    }
-}

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use highwater_balancer::Disk;
 use highwater_base::{Now, Offset};
 use highwater_health::NAMES_MAX;
+use highwater_meta::image::REPLICA_BYTES;
 use highwater_meta::image::archive::ReadOnly;
 use highwater_ops::figures::tier::CoreTier;
 use highwater_ops::figures::{
@@ -172,7 +173,6 @@ impl Shard {
         let since_ns = journal.unsettled_since_ns.unwrap_or(now.monotonic_ns);
         let space = self.core.node.volume.read();
         let repaired = self.core.replicator.as_ref().map(|it| it.repaired());
-        let balancing = self.owners.metadata.balancing();
         CoreFigures {
             core: self.core.id.0,
             stopping: self.core.stop != Stop::Serving,
@@ -217,6 +217,7 @@ impl Shard {
             is_disk_filling: own_disk(&self.core).is_some_and(Disk::is_filling),
             is_retention_unconfirmed: self.core.image.shared().is_unconfirmed(),
             metadata_bytes: self.core.image.memory_bytes(self.core.cores) as u64,
+            replica_bytes: self.core.counters.partitions * REPLICA_BYTES as u64,
             jobs_near_removal: self.queues.near_removal(&self.core, now),
             stalled_letters: self.queues.stalled_letters(&self.core, now),
             records_in: total.records_in,
@@ -230,8 +231,13 @@ impl Shard {
             transactions: self.coordinators.transactions.figures(),
             scrub: scrub_figures(&self.core, repaired.unwrap_or_default()),
             groups: self.coordinators.groups.coordinator_figures(),
-            cluster: cluster_figures(&self.core, &self.owners.member, balancing),
+            cluster: self.cluster_figures(),
         }
+    }
+
+    fn cluster_figures(&self) -> Option<highwater_ops::figures::ClusterFigures> {
+        let balancing = self.owners.metadata.balancing();
+        cluster_figures(&self.core, &self.owners.member, balancing)
     }
 
     fn mode_figures(&self) -> highwater_ops::access::ModeFigures {

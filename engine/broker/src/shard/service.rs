@@ -380,6 +380,7 @@ impl Service for Shard {
         self.drain(now, out);
         self.split(now, out).1.fetch(Fetches::expire);
         self.produces.expire(&mut self.core, now, out);
+        self.queries.expire(&mut self.core, now, out);
         self.split(now, out).1.notify(Event::Tick);
         inquiries::tick(
             &self.core,
@@ -414,9 +415,11 @@ impl Service for Shard {
     fn next_deadline_ns(&self) -> Option<u64> {
         let (core, owners) = (&self.core, &self.owners);
         let replicator = core.replicator.as_ref().filter(|_| core.stop.is_active());
+        let metadata_node = owners.metadata.node.as_ref();
         let deadlines = [
             self.fetches.next_deadline_ns(),
             self.produces.next_deadline_ns(),
+            self.queries.deadline_ns(),
             core.store.next_deadline_ns(),
             self.coordinators.deadline_ns(),
             self.queues.deadline_ns,
@@ -429,11 +432,7 @@ impl Service for Shard {
             owners.logins.deadline_ns(),
             self.policies.quotas.deadline_ns(),
             replicator.and_then(Replicator::deadline_ns),
-            owners
-                .metadata
-                .node
-                .as_ref()
-                .and_then(|it| it.deadline_ns()),
+            metadata_node.and_then(|it| it.deadline_ns()),
             owners.metadata.changes.deadline_ns(),
             owners.replicas.deadline_ns(),
             owners.routing.deadline_ns(),

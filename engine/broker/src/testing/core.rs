@@ -60,6 +60,7 @@ fn node_metadata(node: &NodeIdentity, store: &Store, log: LogId) -> NodeMetadata
         metadata_nodes: Vec::new(),
         topics_max: node.config.topics_max,
         partitions_max: node.config.partitions_max,
+        partition_memory_bytes: usize::MAX,
     };
     let log = MetadataLog::new(log, store.log_end(log), node.cores);
     NodeMetadata::new(Controller::new(config, 1), log, 0, METADATA_RECORDS_MAX)

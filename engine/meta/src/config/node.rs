@@ -138,6 +138,7 @@ pub struct NodeConfig {
     pub default_replication_factor: u16,
     pub topics_max: usize,
     pub partitions_max: usize,
+    pub partition_memory_bytes: usize,
     pub delete_retention_hours: u64,
     pub allow_no_barrier: bool,
     pub ledger_lag_ms: u64,

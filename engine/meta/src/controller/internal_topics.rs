@@ -37,7 +37,8 @@ impl Controller {
             );
         }
         let partitions = self.internal_partitions(name);
-        self.check_room(image, 1, partitions as usize)?;
+        // Memory is not checked, because the existing topics need their groups and transactions.
+        super::Room::default().check_counts(&self.config, image, (1, partitions as usize))?;
         let (topic_id, config) = (self.new_topic_id(image), internal_topic_config());
         let wanted = Wanted {
             topic_id,

@@ -54,7 +54,7 @@ impl Controller {
     }
 
     /// The best nodes for new partitions with so many replicas. They may be too few.
-    fn nodes_for_new_partitions<'a>(
+    pub(super) fn nodes_for_new_partitions<'a>(
         &self,
         image: &'a Image,
         factor: usize,

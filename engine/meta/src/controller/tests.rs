@@ -28,6 +28,7 @@ fn controller_of(broker_ids: &[i32]) -> (Controller, Image) {
         metadata_nodes: Vec::new(),
         topics_max: 100,
         partitions_max: 1000,
+        partition_memory_bytes: usize::MAX,
     };
     (
         Controller::new(config, 42),

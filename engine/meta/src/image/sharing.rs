@@ -16,6 +16,8 @@ use crate::record::MetadataRecord;
 /// The bytes that a node has once, and that each of its cores adds.
 const TOPIC_BYTES: (usize, usize) = (500, 800);
 const PARTITION_BYTES: (usize, usize) = (300, 40);
+/// A local replica with a segment, at the peak of a start. An empty one takes about half.
+pub const REPLICA_BYTES: usize = 7 << 10;
 
 /// The immutable values that one record has added to an image.
 #[derive(Debug, Default)]
@@ -58,9 +60,14 @@ impl Image {
     /// An estimate of the memory that topics and partitions take on a node without any replica of them.
     #[must_use]
     pub fn memory_bytes(&self, cores: usize) -> usize {
-        let each = |(once, per_core): (usize, usize)| once + cores * per_core;
-        self.topic_count() * each(TOPIC_BYTES) + self.partition_count() * each(PARTITION_BYTES)
+        metadata_bytes(self.topic_count(), self.partition_count(), cores)
     }
+}
+
+/// [`Image::memory_bytes`] of so many topics and partitions.
+pub(crate) fn metadata_bytes(topics: usize, partitions: usize, cores: usize) -> usize {
+    let each = |(once, per_core): (usize, usize)| once + cores * per_core;
+    topics * each(TOPIC_BYTES) + partitions * each(PARTITION_BYTES)
 }
 
 #[cfg(test)]

@@ -14,6 +14,15 @@ pub struct DamagedPartition {
     pub offline: Option<String>,
 }
 
+/// A partition whose oldest segment does not expire, because it has a timestamp in the future.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptPartition {
+    pub topic: String,
+    pub partition: u32,
+    /// The offset after that segment.
+    pub end: i64,
+}
+
 /// Partitions by what they have of their replicas, as metadata show it to clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaFigures {
@@ -57,6 +66,9 @@ pub struct DamageFigures {
     /// A bounded number of the topics that reject `acks=all`.
     #[serde(skip)]
     pub under_min_isr_topics: Vec<String>,
+    /// A bounded number of the partitions that a timestamp in the future keeps from expiring.
+    #[serde(skip)]
+    pub kept_by_future: Vec<KeptPartition>,
     /// A bounded number of those that are offline or have holes.
     pub partitions: Vec<DamagedPartition>,
 }
@@ -86,6 +98,8 @@ impl DamageFigures {
         self.under_min_isr_topics.extend(other.under_min_isr_topics);
         self.under_min_isr_topics.dedup();
         self.under_min_isr_topics.truncate(listed_max);
+        self.kept_by_future.extend(other.kept_by_future);
+        self.kept_by_future.truncate(listed_max);
 
         let room = listed_max.saturating_sub(self.partitions.len());
         self.partitions

@@ -45,10 +45,8 @@ pub(super) const RULES: &[Rule] = &[
         Critical,
         "Start the nodes that have their replicas.",
         |it| {
-            // A node that lags in the metadata may not know the new leaders. The others judge.
-            let count = it.damage.replicas.without_leader;
+            let count = it.cluster.judge_leaders([&it.damage.replicas])?;
             counted("Partitions without a reachable leader", count)
-                .filter(|_| it.cluster.metadata_lag_records == 0)
         },
     ),
     rule(

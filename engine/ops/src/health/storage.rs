@@ -3,7 +3,8 @@
 use highwater_health::Severity::{Critical, Notice, Warning};
 use highwater_health::names;
 
-use super::{Finding, Rule, counted, is_slow, rule, some_names, when};
+use super::{Finding, Rule, counted, is_slow, listed, rule, some_names, when};
+use crate::figures::KeptPartition;
 
 const BARRIER_NS_MAX: u64 = 250_000_000;
 
@@ -50,6 +51,13 @@ pub(super) const RULES: &[Rule] = &[
                 "An earlier release has not recorded its retention, so no record expires by a default.",
             )
         },
+    ),
+    rule(
+        "retention-delayed",
+        Notice,
+        "Correct the producer's clock, and lower message.timestamp.after.max.ms. To free the space now, \
+         run `highwater topic delete-records TOPIC --partition P --before OFFSET`.",
+        |it| future_timestamps(&it.damage.kept_by_future),
     ),
     rule(
         "disk-slow",
@@ -126,3 +134,16 @@ pub(super) const RULES: &[Rule] = &[
     )
     .after_minutes(6 * 60),
 ];
+
+/// A cause names no topic, so it lists the partitions of only one.
+fn future_timestamps(kept: &[KeptPartition]) -> Option<Finding> {
+    let topics = some_names(kept.iter().map(|it| &it.topic[..]));
+    let first = topics.first()?;
+    let partitions = kept.iter().filter(|it| it.topic == *first);
+    let finding = listed(
+        "A record with a timestamp in the future keeps itself and all later records from expiring. In the \
+         first of these topics it is in",
+        partitions.map(|it| format!("partition {} before offset {}", it.partition, it.end)),
+    )?;
+    Some(Finding { topics, ..finding })
+}

@@ -179,6 +179,14 @@ fn slow(times: &mut Distribution, ns: u64) {
     times.add(ns, 98);
 }
 
+fn kept(topic: &str, partition: u32) -> crate::figures::KeptPartition {
+    crate::figures::KeptPartition {
+        topic: topic.to_owned(),
+        partition,
+        end: 120,
+    }
+}
+
 /// The alert, its condition, and what happens in each minute of the fault.
 type Case = (&'static str, &'static str, fn(&mut Figures));
 
@@ -277,6 +285,7 @@ const CASES: &[Case] = &[
     ("", "replicas-in-one-rack", |it| it.controller().crowded_partitions = 1),
     ("", "leader-rack-empty", |it| it.controller().empty_leader_racks = vec!["typo".into()]),
     ("", "settings-differ", |it| it.cluster().differing_settings = vec!["retention".into()]),
+    ("", "retention-delayed", |it| it.damage.kept_by_future = vec![kept("orders", 0)]),
     ("", "mirror-paused", |it| it.mirror(|mirror| mirror.is_paused = true)),
 ];
 
@@ -310,6 +319,17 @@ fn a_node_that_lags_in_the_metadata_does_not_judge_leaders() {
         found.iter().all(|it| it.name != names::UNAVAILABLE),
         "{found:?}"
     );
+}
+
+#[test]
+fn a_future_timestamp_is_named_with_its_partition_and_offset() {
+    let mut figures = Figures::healthy();
+    figures.damage.kept_by_future = vec![kept("payments", 1), kept("orders", 3), kept("orders", 5)];
+
+    let found = figures.pass_minute(&mut History::default());
+    assert_eq!(found[0].topics, ["orders", "payments"]);
+    let partitions = ": partition 3 before offset 120, partition 5 before offset 120.";
+    assert!(found[0].cause.ends_with(partitions), "{found:?}");
 }
 
 #[test]

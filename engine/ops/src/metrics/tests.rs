@@ -131,7 +131,12 @@ fn exposed() -> String {
                 authorities_s: Some(90),
                 revocations_s: Some(30),
             }],
-            process: ProcessFigures::default(),
+            process: ProcessFigures {
+                cpu_periods: Some(40),
+                cpu_throttled_periods: Some(7),
+                cpu_throttled_seconds: Some(1.5),
+                ..ProcessFigures::default()
+            },
             cores: &[core(0), core(1)],
             topics: &topics,
             groups: &groups,

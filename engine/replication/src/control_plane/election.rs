@@ -60,7 +60,10 @@ impl ControlPlane {
         let assignment = Assignment::new(term, Some(self.me), quorum);
         self.replicas.assign(now, store, self.log, &assignment, out);
         assert_eq!(self.replicas.leads(self.log), Some(term), "it was elected");
-        self.office = ControllerRole::Elected(term);
+        self.office = ControllerRole::Elected {
+            term,
+            since_ns: now.monotonic_ns,
+        };
         let node = self.me.node;
         out.effects
             .push(Effect::Write(Record::ControllerElected { node, term }));

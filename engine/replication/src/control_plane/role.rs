@@ -10,12 +10,20 @@ use crate::control_plane::ControlPlane;
 use crate::control_plane::doubts::Doubts;
 use crate::{Effect, Outbox};
 
+/// An elected node has this long to become the active controller. Each failure in a row doubles it, so
+/// that one succeeds in the end if all voters are slow.
+const ACTIVATION_NS: u64 = 10_000_000_000;
+const DOUBLINGS_MAX: u32 = 6;
+
 /// What this node does for the cluster.
 #[derive(Debug)]
 pub(crate) enum ControllerRole {
     None,
     /// It leads the metadata log, and has not applied all that its predecessors wrote.
-    Elected(Epoch),
+    Elected {
+        term: Epoch,
+        since_ns: u64,
+    },
     /// It has applied that, and found older data: see `upgrade`.
     AwaitsUpgrade {
         since_ns: u64,
@@ -35,6 +43,7 @@ impl ControlPlane {
             return;
         }
 
+        self.failed_activations = 0;
         let mut controller = Controller::new(now.monotonic_ns, cluster, self.controller_timing);
         self.ended.iter().for_each(|node| controller.lost(*node));
         self.office = ControllerRole::Active(Box::new(controller));
@@ -51,13 +60,32 @@ impl ControlPlane {
         }
     }
 
+    /// Leaves the metadata log to the others if this node leads it, but takes too long to apply it. Its
+    /// lease would keep them from electing another, for as long as its drive is busy.
+    pub(crate) fn yield_if_inactive(&mut self, now: Now, store: &mut Store, out: &mut Outbox) {
+        let ControllerRole::Elected { since_ns, .. } = self.office else {
+            return;
+        };
+        let is_due = now.reached(since_ns + (ACTIVATION_NS << self.failed_activations));
+        if is_due && self.voters().nodes().len() > 1 && !mutant("C56") {
+            self.failed_activations = DOUBLINGS_MAX.min(self.failed_activations + 1);
+            self.resign(now, store, out);
+        }
+    }
+
+    fn resign(&mut self, now: Now, store: &mut Store, out: &mut Outbox) {
+        self.elector.step_down(now.monotonic_ns, &mut self.choices);
+        self.choose(now, store, out);
+        self.handle_notices(now, store, out);
+    }
+
     /// The controller, while it is this node.
     #[must_use]
     pub fn controller(&self) -> Option<&Controller> {
         match &self.office {
             ControllerRole::Active(controller) => Some(controller),
             ControllerRole::None
-            | ControllerRole::Elected(_)
+            | ControllerRole::Elected { .. }
             | ControllerRole::AwaitsUpgrade { .. }
             | ControllerRole::Upgrading => None,
         }
@@ -135,9 +163,7 @@ impl ControlPlane {
             |node: &&NodeId| **node != self.me.node && controller.is_healthy(**node, now_ns);
         let others = voters.iter().filter(is_healthy).count();
         if 2 * (others + usize::from(votes)) > voters.len() {
-            self.elector.step_down(now_ns, &mut self.choices);
-            self.choose(now, store, out);
-            self.handle_notices(now, store, out);
+            self.resign(now, store, out);
         }
     }
 }

@@ -94,6 +94,8 @@ pub struct Core {
     pub tamper: Option<Tamper>,
     /// Other nodes send what no correct node does, so replicas may diverge.
     pub has_faulty_peers: bool,
+    /// It reads no more of the metadata log, as on a drive that is busy but not stalled.
+    pub has_stopped_applying: bool,
     /// What clients wait for.
     waiting: Vec<(Partition, BatchHeader)>,
     pub news: News,
@@ -123,6 +125,7 @@ impl Core {
             losses: 0,
             tamper: None,
             has_faulty_peers: false,
+            has_stopped_applying: false,
             waiting: Vec::new(),
             news: News::default(),
             effects: VecDeque::new(),
@@ -297,6 +300,9 @@ impl Core {
 
     /// Reads what is committed of the metadata log, and applies it.
     fn apply(&mut self, now: Now, out: &mut Outbox<Message>) {
+        if self.has_stopped_applying {
+            return;
+        }
         while let Some(metadata) = self.metadata.as_mut().filter(|it| !it.is_reading) {
             let (log, from) = (metadata.log, metadata.applied);
             if self.has_faulty_peers && from < self.store.log_start(log) {

@@ -2,8 +2,9 @@
 //! it is virtual time, the same in every run.
 
 use highwater_base::prng::Prng;
-use highwater_base::{Offset, PartitionIndex, TopicId};
+use highwater_base::{CoreId, Offset, PartitionIndex, TopicId};
 use highwater_consensus::Partition;
+use highwater_replication::ControlPlane;
 use highwater_sim_machines::Place;
 
 use crate::run::World;
@@ -99,4 +100,39 @@ fn a_partition_whose_leader_is_killed_goes_on_soon() {
 fn a_partition_whose_leader_loses_power_goes_on_within_a_lease_and_an_election() {
     assert!(longest_ms(Loss::PowerLost, false) <= 700);
     assert!(longest_ms(Loss::PowerLost, true) <= 1_000);
+}
+
+/// The machine whose control plane is so.
+fn machine_where(world: &World, is_so: impl Fn(&ControlPlane) -> bool) -> Option<usize> {
+    let mut services = world.machines.services();
+    let found = services.find(|(_, core)| core.replicator.control().is_some_and(&is_so));
+    found.map(|(place, _)| place.machine)
+}
+
+#[test]
+fn an_elected_node_that_cannot_apply_the_metadata_leaves_it_to_another() {
+    let is_only_elected = |control: &ControlPlane| control.leads() && !control.is_controller();
+    let mut world = World::with(Prng::new(1), NODES, NODES, NODES as u32, WAY_NS);
+    (0..NODES).for_each(|node| world.start(node));
+    wait(&mut world, |world| {
+        (0..NODES).all(|number| leader(world, number).is_some())
+    });
+
+    let former = machine_where(&world, ControlPlane::is_controller).expect("there is one");
+    world.kill(former);
+    wait(&mut world, |world| {
+        machine_where(world, is_only_elected).is_some()
+    });
+    let elected = machine_where(&world, is_only_elected).expect("it was just found");
+    let place = Place {
+        machine: elected,
+        core: CoreId(0),
+    };
+    let core = world.machines.service_mut(place).expect("it runs");
+    core.has_stopped_applying = true;
+    world.start(former);
+
+    world.pass(20_000 * MS);
+    let controller = machine_where(&world, ControlPlane::is_controller);
+    assert!(controller.is_some_and(|it| it != elected), "{world}");
 }

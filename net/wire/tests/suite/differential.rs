@@ -10,7 +10,9 @@ use kafka_protocol::protocol::{Decodable, Encodable, Message};
 use crate::support::{Sample, for_each_api, samples};
 
 /// Tagged fields of our own (numbers from 10000 on): others keep them as bytes without a name.
-const OURS: [&str; 30] = [
+const OURS: [&str; 32] = [
+    "gap_from",
+    "gap_to",
     "restorable_records",
     "conflicting_records",
     "expected_offset",
@@ -42,7 +44,8 @@ const OURS: [&str; 30] = [
     "archived",
     "removed",
 ];
-const MESSAGES_WITH_OURS: [&str; 6] = [
+const MESSAGES_WITH_OURS: [&str; 7] = [
+    "DeleteRecordsRequest",
     "ProduceRequest",
     "ProduceResponse",
     "DescribeLogDirsResponse",

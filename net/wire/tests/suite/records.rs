@@ -236,3 +236,31 @@ fn no_codec_expands_beyond_what_its_format_allows() {
         assert!(monotonous.len() as u64 <= allowed, "{codec:?}");
     }
 }
+
+#[test]
+fn a_filler_of_any_size_is_a_valid_batch_with_one_record() {
+    use highwater_base::gap::{FILLER_BYTES_MIN, filler};
+    use highwater_wire::record_stream::{RecordStream, Streamed};
+
+    assert_eq!(filler(5..6, FILLER_BYTES_MIN - 1), None);
+    let sizes = (FILLER_BYTES_MIN + 6..8400).chain(1_048_600..1_048_700);
+    let cases = sizes.flat_map(|bytes| [(5..6, bytes), (5..1 << 30, bytes)]);
+    for (offsets, bytes) in cases.chain([(5..6, FILLER_BYTES_MIN + 2)]) {
+        let batch = filler(offsets.clone(), bytes).expect("it is large enough");
+        let header = highwater_base::BatchHeader::parse(&batch).expect("a header");
+        assert_eq!((batch.len(), header.verify_crc(&batch)), (bytes, Ok(())));
+        assert!(header.is_control() && header.next_offset().0 == offsets.end);
+
+        let mut stream = RecordStream::default();
+        stream.begin(&header, highwater_wire::compression::Codec::None);
+        let mut found = Vec::new();
+        loop {
+            match stream.step(&header, &batch).expect("valid records") {
+                Streamed::Record(record) => found.push(record.offset.0),
+                Streamed::End => break,
+                Streamed::Unpacked(_) => {}
+            }
+        }
+        assert_eq!(found, [offsets.end - 1], "{bytes} bytes");
+    }
+}

@@ -13,13 +13,13 @@ use highwater_meta::internal_topics::InternalTopic;
 use highwater_port::Outbox;
 use highwater_security::Nonces;
 
-use super::forwarding;
 use super::producer_ids::{ProducerIds, Responder};
 use super::shared_settings::Publication;
 use crate::base::message::Message;
 use crate::base::partition_table::Owner;
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::base::slab::{Key, Slab};
+use crate::base::timeouts::deadline_ns;
 use crate::core::access::Permit;
 use crate::core::freshness::may_check_users;
 use crate::core::{Core, Encoder};
@@ -29,10 +29,6 @@ use crate::parts::context::Context;
 use crate::parts::host::Event;
 
 const FIRST_USER_RETRY_MS: u64 = 1000;
-/// The time for a change whose request has no timeout, or one that is not positive.
-const TIMEOUT_MS_DEFAULT: u64 = 30_000;
-/// A change that finds no controller fails a second sooner, with a message that says so.
-const TIMEOUT_MS_MIN: u64 = forwarding::TIMEOUT_MS + 1000;
 const TIMED_OUT: &str = "the change was not confirmed in time, and may still be applied; \
      check before retrying, and see `highwater cluster status` for a stalled disk";
 
@@ -73,14 +69,6 @@ impl Client {
         let outcome = vec![Err(error); self.entries];
         self.respond(cx, &outcome);
     }
-}
-
-/// When a change times out, by the timeout in its request.
-fn deadline_of(now: Now, timeout_ms: Option<i32>) -> u64 {
-    let timeout_ms = timeout_ms
-        .and_then(|ms| u64::try_from(ms).ok())
-        .filter(|ms| *ms > 0);
-    now.plus_ms(timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT).max(TIMEOUT_MS_MIN))
 }
 
 /// What waits for the outcome of a change.
@@ -180,7 +168,7 @@ impl Changes {
             response,
             screening,
             entries: change.entries(),
-            until_ns: deadline_of(cx.now, timeout_ms),
+            until_ns: deadline_ns(cx.now.monotonic_ns, timeout_ms),
         };
 
         if !client.screening.permits_any() {
@@ -200,12 +188,14 @@ impl Changes {
     pub(crate) fn deadline_ns(&self) -> Option<u64> {
         earliest([
             self.deadlines.first().map(|(at_ns, _)| *at_ns),
+            self.producer_ids.deadline_ns(),
             self.loads.deadline_ns(),
         ])
     }
 
     /// Responds to the clients whose timeouts have passed. Their tickets stay until the outcomes arrive.
     pub(crate) fn expire(&mut self, cx: &mut Context<'_>) {
+        self.producer_ids.expire(cx);
         while let Some(&(at_ns, ticket)) = self.deadlines.first()
             && cx.now.reached(at_ns)
         {
@@ -245,7 +235,7 @@ impl Changes {
             response: Response::FromOutcome(encode),
             screening: Screening::default(),
             entries: change.entries(),
-            until_ns: deadline_of(now, None),
+            until_ns: deadline_ns(now.monotonic_ns, None),
         };
         self.send(Pending::Client(client), change, out);
     }
@@ -289,7 +279,8 @@ impl Changes {
         request: Permit<Request>,
         respond: Responder,
     ) {
-        self.producer_ids.wait(request.place(), respond);
+        let until_ns = deadline_ns(cx.now.monotonic_ns, None);
+        self.producer_ids.wait(request.place(), respond, until_ns);
         self.serve_producer_ids(cx);
     }
 

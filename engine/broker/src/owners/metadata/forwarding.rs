@@ -11,11 +11,10 @@ use highwater_base::{ErrorCode, NodeId, Offset};
 use highwater_meta::change::{Change, ChangeError, ChangeOutcome, Changed, Origin};
 
 use crate::base::message::Message;
+use crate::base::timeouts::CONTROLLER_WAIT_MS;
 use crate::core::calls::{NodeCall, Reply};
 use crate::parts::context::Context;
 
-/// How long a change waits for a controller.
-pub(super) const TIMEOUT_MS: u64 = 10_000;
 /// The delay before a change is sent again.
 const RETRY_MS: u64 = 20;
 
@@ -63,7 +62,7 @@ impl Forwarding {
         if let Some(node) = origin.node {
             return reply(cx, node, origin.ticket, Reply::NotHere);
         }
-        let until_ns = cx.now.plus_ms(TIMEOUT_MS);
+        let until_ns = cx.now.plus_ms(CONTROLLER_WAIT_MS);
         self.unsent.push(Pending {
             origin,
             change,

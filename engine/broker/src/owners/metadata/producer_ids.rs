@@ -14,12 +14,25 @@ pub type Responder = fn(&mut Context<'_>, &Request, Option<i64>);
 pub struct ProducerIds {
     unused: Range<i64>,
     is_refilling: bool,
-    waiters: VecDeque<(Request, Responder)>,
+    /// Each with its deadline, the earliest first.
+    waiters: VecDeque<(Request, Responder, u64)>,
 }
 
 impl ProducerIds {
-    pub fn wait(&mut self, request: Request, respond: Responder) {
-        self.waiters.push_back((request, respond));
+    pub fn wait(&mut self, request: Request, respond: Responder, until_ns: u64) {
+        self.waiters.push_back((request, respond, until_ns));
+    }
+
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.waiters.front().map(|(.., until_ns)| *until_ns)
+    }
+
+    /// Responds to the waiters whose time is over. The request for a block goes on.
+    pub fn expire(&mut self, cx: &mut Context<'_>) {
+        let now = cx.now;
+        while let Some((request, respond, _)) = self.waiters.pop_front_if(|it| now.reached(it.2)) {
+            respond(cx, &request, None);
+        }
     }
 
     /// Serves waiters while there are ids. Returns whether the caller has to request a block.
@@ -31,7 +44,7 @@ impl ProducerIds {
             self.unused = 0..0;
         }
         while !self.unused.is_empty()
-            && let Some((request, respond)) = self.waiters.pop_front()
+            && let Some((request, respond, _)) = self.waiters.pop_front()
         {
             respond(cx, &request, self.unused.next());
         }
@@ -45,7 +58,7 @@ impl ProducerIds {
 
     pub fn refill_failed(&mut self, cx: &mut Context<'_>) {
         self.is_refilling = false;
-        for (request, respond) in self.waiters.drain(..) {
+        for (request, respond, _) in self.waiters.drain(..) {
             respond(cx, &request, None);
         }
     }

@@ -5,6 +5,7 @@ use highwater_base::BatchHeader;
 use highwater_port::{ConnectionId, MemoryHost, Service, VolumeSpace};
 use highwater_wire::ApiKey;
 use highwater_wire::delete_records::DeleteRecordsResponse;
+use highwater_wire::init_producer_id::InitProducerIdResponse;
 
 use super::*;
 use crate::base::quarantine::{Entry, Note, Reason};
@@ -119,11 +120,13 @@ fn a_start_replaces_the_retention_that_recovery_assumed() {
 }
 
 const DELETE_RECORDS: i16 = 1;
+const DELETION_TIMEOUT_MS: u64 = 15_000;
 
 /// Deletes the records of `t-1` before an offset, on the connection of the other core.
 fn request_deletion(node: &mut TestNode, client: ConnectionId, before: i64) {
     let partition = [&1i32.to_be_bytes()[..], &before.to_be_bytes()].concat();
-    let body = [b"\0\0\0\x01\0\x01t\0\0\0\x01", &partition[..], b"\0\0\0\0"].concat();
+    let timeout = (DELETION_TIMEOUT_MS as i32).to_be_bytes();
+    let body = [b"\0\0\0\x01\0\x01t\0\0\0\x01", &partition[..], &timeout].concat();
     node.request(0, client, ApiKey::DeleteRecords, DELETE_RECORDS, &body);
     node.settle();
 }
@@ -172,6 +175,48 @@ fn a_deletion_is_answered_when_the_metadata_and_the_ledger_both_have_it() {
         let (core, log) = node.log_of("t", 1);
         assert_eq!(node.shard(core).core.log_start(log), Offset(2));
     }
+}
+
+#[test]
+fn a_deletion_on_a_frozen_drive_ends_by_its_timeout() {
+    let timed_out = highwater_base::ErrorCode::RequestTimedOut.code();
+    for held in [0, 1] {
+        let (mut node, client) = with_three_records();
+        node.hold_disk(held);
+        request_deletion(&mut node, client, 2);
+        node.pass_ms(DELETION_TIMEOUT_MS - 1);
+        assert_eq!(deletions(&mut node, client), []);
+        node.pass_ms(1);
+        assert_eq!(deletions(&mut node, client), [(timed_out, -1)]);
+
+        node.release_disk(held);
+        assert_eq!(deletions(&mut node, client), [], "it has one response");
+        request_deletion(&mut node, client, 2);
+        assert_eq!(deletions(&mut node, client), [(0, 2)]);
+    }
+}
+
+#[test]
+fn a_request_for_a_producer_id_ends_on_a_frozen_drive() {
+    let (mut node, client) = with_three_records();
+    let codes_after = |node: &mut TestNode, ms| {
+        node.request(0, client, ApiKey::InitProducerId, 1, b"\xff\xff\0\0\0\0");
+        node.settle();
+        node.pass_ms(ms);
+        let answers = node.answers(0, client, ApiKey::InitProducerId, 1);
+        let code = |body: &Vec<u8>| {
+            InitProducerIdResponse::parse(1, body)
+                .expect("decodes")
+                .error_code
+        };
+        answers.iter().map(code).collect::<Vec<_>>()
+    };
+
+    node.hold_disk(0);
+    let retry = highwater_base::ErrorCode::CoordinatorLoadInProgress.code();
+    assert_eq!(codes_after(&mut node, 30_000), [retry]);
+    node.release_disk(0);
+    assert_eq!(codes_after(&mut node, 1), [0]);
 }
 
 #[test]

@@ -63,9 +63,7 @@ pub fn unrepairable(core: &Core, log: LogId) {
         from = from.map_or(-1, |hole| hole.from),
         to = to.map_or(-1, |hole| hole.to),
         "records are corrupt in every replica: reads of them fail, and the partition rejects \
-             new records. `highwater topic delete-records` discards them and all earlier ones; in a \
-             compacted topic, `highwater topic compact --accept-loss` discards only them, as `highwater \
-             tier accept-loss` does in a tiered one"
+             new records. `highwater partition accept-loss` gives them up, and keeps all others"
     );
 }
 

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use highwater_base::disk::DiskError;
+use highwater_base::gap::is_filler;
 use highwater_base::mutants::mutant;
 use highwater_base::{BatchHeader, Now, Offset};
 use highwater_store::{LogId, Lookup};
@@ -247,6 +248,10 @@ impl<C: Coordinator> Host<C> {
             }
             next = to;
             match header.verify_crc(batch) {
+                // The records are still lost, until the coordinator has accepted that too.
+                Ok(()) if is_filler(&header) && !mutant("J28") => {
+                    self.step(cx.now, Input::Lost(partition, from, to));
+                }
                 Ok(()) => self.step(cx.now, Input::Batch(partition, &header, batch)),
                 Err(error) => {
                     tracing::error!(%error, partition, %from, "records of {} are lost", C::TOPIC.name);

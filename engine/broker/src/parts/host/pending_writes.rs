@@ -10,8 +10,8 @@ use highwater_store::{Appended, LogId};
 #[derive(Debug)]
 pub struct PendingWrites {
     pub log: LogId,
-    /// Each write with its base offset and its end.
-    writes: VecDeque<(WriteId, Offset, Offset)>,
+    /// Each write with its base offset, its end, and the time by which it has to be committed.
+    writes: VecDeque<(WriteId, Offset, Offset, u64)>,
 }
 
 impl PendingWrites {
@@ -20,19 +20,24 @@ impl PendingWrites {
         PendingWrites { log, writes }
     }
 
-    pub fn push(&mut self, write: WriteId, appended: &Appended) {
+    pub fn push(&mut self, write: WriteId, appended: &Appended, until_ns: u64) {
         assert!(
             self.writes
                 .back()
                 .is_none_or(|last| last.2 <= appended.base_offset)
         );
         self.writes
-            .push_back((write, appended.base_offset, appended.next_offset));
+            .push_back((write, appended.base_offset, appended.next_offset, until_ns));
+    }
+
+    /// That of the oldest write.
+    pub fn deadline_ns(&self) -> Option<u64> {
+        self.writes.front().map(|write| write.3)
     }
 
     /// Removes the oldest write if it is committed, and returns it with its base offset.
     pub fn pop_committed(&mut self, committed: Offset) -> Option<(WriteId, Offset)> {
-        let (write, base_offset, _) = self.writes.pop_front_if(|it| it.2 <= committed)?;
+        let (write, base_offset, ..) = self.writes.pop_front_if(|it| it.2 <= committed)?;
         Some((write, base_offset))
     }
 
@@ -49,7 +54,7 @@ mod tests {
 
     fn writes() -> PendingWrites {
         let ranges = [(1, 0, 3), (2, 3, 5), (3, 5, 9)];
-        let writes = ranges.map(|(id, from, to)| (WriteId(id), Offset(from), Offset(to)));
+        let writes = ranges.map(|(id, from, to)| (WriteId(id), Offset(from), Offset(to), 0));
         PendingWrites {
             log: LogId(7),
             writes: writes.into(),

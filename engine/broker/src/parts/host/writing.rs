@@ -4,13 +4,17 @@ use std::collections::VecDeque;
 
 use highwater_base::coordinator::{Output, WriteId};
 use highwater_base::disk::DiskError;
+use highwater_base::mutants::mutant;
 use highwater_base::transaction::Marker;
-use highwater_base::{ErrorCode, Offset};
+use highwater_base::{ErrorCode, Now, Offset};
 use highwater_store::{AppendError, Appended};
 
 use super::requests::SLICE_RESPONSES;
 use super::{Coordinator, Host, Input};
 use crate::parts::host::HostContext;
+
+/// How long a write may stay uncommitted. Clients wait 30 s for a response by default.
+const COMMIT_TIMEOUT_MS: u64 = 20_000;
 
 /// The error that a client gets for a rejected append.
 fn code_of(error: AppendError) -> ErrorCode {
@@ -84,7 +88,7 @@ impl<C: Coordinator> Host<C> {
         write: WriteId,
         batch: &[u8],
     ) -> Result<(), ErrorCode> {
-        let writes = self.logs.get_mut(&partition);
+        let writes = self.logs.get(&partition);
         let writes = writes.expect("the coordinator writes to partitions that it leads");
         let log = writes.log;
         if !cx.core.may_append(log) {
@@ -99,15 +103,52 @@ impl<C: Coordinator> Host<C> {
             }
             code_of(error)
         })?;
-        writes.push(write, &appended);
+        self.await_commit(cx.now, partition, write, &appended);
         Ok(())
     }
 
-    pub(super) fn adopt(&mut self, partition: u32, marker: Marker, appended: &Appended) {
+    pub(super) fn adopt(&mut self, now: Now, partition: u32, marker: Marker, appended: &Appended) {
         if let Some(write) = self.coordinator.adopt_marker(partition, marker) {
-            let writes = self.logs.get_mut(&partition);
-            writes.expect("the partition is led").push(write, appended);
+            self.await_commit(now, partition, write, appended);
         }
+    }
+
+    fn await_commit(&mut self, now: Now, partition: u32, write: WriteId, appended: &Appended) {
+        let until_ns = now.plus_ms(COMMIT_TIMEOUT_MS);
+        let writes = self.logs.get_mut(&partition);
+        writes
+            .expect("the partition is led")
+            .push(write, appended, until_ns);
+        if !mutant("B96") {
+            self.writes_due_ns.get_or_insert(until_ns);
+        }
+    }
+
+    /// Ends the waits for writes that are overdue. Those may still be committed, so the coordinator cannot
+    /// undo them. It resigns instead, which rejects its requests, and loads what the log then has.
+    pub(super) fn expire_writes(&mut self, cx: &mut HostContext<'_>) {
+        let is_due = |at_ns: Option<u64>| at_ns.is_some_and(|it| cx.now.reached(it));
+        if !is_due(self.writes_due_ns) {
+            return;
+        }
+
+        let overdue = self
+            .logs
+            .iter()
+            .filter(|(_, writes)| is_due(writes.deadline_ns()));
+        let overdue: Vec<u32> = overdue.map(|(partition, _)| *partition).collect();
+        for partition in overdue {
+            tracing::warn!(
+                partition,
+                "a write to {} is not committed after {} s, so its coordinator is unavailable until it is; \
+                 see `highwater cluster status` for a stalled or full disk",
+                C::TOPIC.name,
+                COMMIT_TIMEOUT_MS / 1000
+            );
+            self.reload(cx, partition);
+        }
+        self.drive(cx);
+        self.writes_due_ns = self.logs.values().filter_map(|it| it.deadline_ns()).min();
     }
 
     pub(super) fn committed(&mut self, cx: &mut HostContext<'_>, partition: u32, offset: Offset) {

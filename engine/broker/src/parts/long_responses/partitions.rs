@@ -109,6 +109,8 @@ pub struct PartitionRows<P> {
     permit: Result<Permit<TopicId>, ErrorCode>,
     /// For each topic of the current slice, how many of its partitions are queried.
     queried: Vec<usize>,
+    /// That of the request, if it has one. Each slice may take so long.
+    pub timeout_ms: Option<i32>,
 }
 
 impl<P: QueriedPartition> PartitionRows<P> {
@@ -120,6 +122,7 @@ impl<P: QueriedPartition> PartitionRows<P> {
             rows: Slice::default(),
             permit: Err(ErrorCode::UnknownTopicOrPartition),
             queried: Vec::new(),
+            timeout_ms: None,
         }
     }
 
@@ -212,6 +215,10 @@ impl<P: QueriedPartition> PartitionRows<P> {
 }
 
 impl<P: QueriedPartition> Rows for PartitionRows<P> {
+    fn timeout_ms(&self) -> Option<i32> {
+        self.timeout_ms
+    }
+
     fn next_queries(&mut self, core: &Core, request: &Request) -> Vec<TopicQuery> {
         if self.unread.is_some() {
             return Vec::new();

@@ -129,7 +129,8 @@ fn suspicion(core: &Core, guards: &Guards, log: LogId, producer_id: i64) -> Opti
     let watched = guards.inquiries.logs.get(&log);
     let lost_at = unclean_election_offset(core, log)
         .or(watched.map(|it| it.restored_end))
-        .unwrap_or_default();
+        .unwrap_or_default()
+        .max(core.store.last_gap(log));
     let orphan = watched
         .and_then(|it| it.transactions.get(&producer_id))
         .filter(|it| it.is_orphan);

@@ -129,11 +129,8 @@ impl BootFacts<'_> {
                 "records are lost or corrupt on disk: reads in holes fail with \
                  KAFKA_STORAGE_ERROR, all other offsets are served, and the partition rejects new \
                  records while it has holes; {} lists them. Restore the directory from a backup \
-                 to get the records back, skip them in a tiered topic with `highwater tier accept-loss`, \
-                 or discard them and all earlier ones with `highwater \
-                 topic delete-records {} --partition {partition} --before {}`",
-                self.verify_command(topic, partition), topic.name,
-                report.holes.last().map_or(0, |hole| hole.to));
+                 to get the records back, or give them up with `highwater partition accept-loss {}`",
+                self.verify_command(topic, partition), topic.name);
         }
     }
 

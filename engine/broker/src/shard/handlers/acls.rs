@@ -18,7 +18,7 @@ use highwater_wire::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
 use super::{Context, Encoded, Handled, Owners, Respond};
 use crate::base::request::Arrived;
 use crate::core::Core;
-use crate::shard::handlers::{as_answer, check_entries};
+use crate::shard::handlers::as_answer;
 
 /// Filters of one request that may have to look at every ACL.
 const SCANS_MAX: usize = 100;
@@ -84,7 +84,6 @@ pub(super) fn handle_create(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(CreateAclsRequest::parse)?;
-    check_entries([decoded.creations.len(), decoded.memberships.len()])?;
     let entries = decoded.creations.iter().map(|it| {
         Acl::from_parts(
             [
@@ -130,7 +129,6 @@ pub(super) fn handle_delete(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(DeleteAclsRequest::parse)?;
-    check_entries([decoded.filters.len()])?;
     let mut scans = 0;
     let entries = decoded.filters.iter().map(|it| {
         let filter = AclFilter {

@@ -14,7 +14,7 @@ use highwater_wire::add_partitions_to_txn::{
 };
 
 use super::transaction_requests::{ask, result_of};
-use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond};
 use crate::base::request::Arrived;
 use crate::parts::coordinators::transactions::Act;
 use crate::parts::host::requests::{ClientRequest, Responses};
@@ -24,7 +24,6 @@ const FENCED_FROM: i16 = 2;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(AddPartitionsToTxnRequest::parse)?;
-    check_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
     let (mut request, mut partitions) = (
         ClientRequest::new(arrived.hold(), encode),

@@ -14,7 +14,7 @@ use highwater_wire::incremental_alter_configs::{
 };
 
 use super::list_config_resources::{RESOURCE_BROKER_LOGGER, RESOURCE_GROUP};
-use super::{Context, Encoded, Handled, Owners, Respond, as_answer, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond, as_answer, as_code};
 use crate::base::request::Arrived;
 
 /// Resource type of a topic.
@@ -88,7 +88,6 @@ fn merge(types: impl Iterator<Item = i8>, outcome: &ChangeOutcome) -> Vec<(i16, 
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(AlterConfigsRequest::parse)?;
-    check_entries(decoded.resources.iter().map(|one| 1 + one.configs.len()))?;
     let resources = decoded.resources.iter().map(|resource| {
         let operations = resource.configs.iter().map(|config| {
             let value = config.value.map(String::from);
@@ -135,7 +134,6 @@ pub(super) fn handle_incremental(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(IncrementalAlterConfigsRequest::parse)?;
-    check_entries(decoded.resources.iter().map(|one| 1 + one.configs.len()))?;
     if let [resource] = Vec::from_iter(decoded.resources.iter().take(2))[..]
         && resource.resource_type == RESOURCE_BROKER_LOGGER
     {

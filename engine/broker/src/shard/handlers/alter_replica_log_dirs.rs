@@ -13,7 +13,7 @@ use highwater_wire::alter_replica_log_dirs::{
 use highwater_wire::array::UnreadArray;
 use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Encoded, Handled, Owners, as_code, check_entries, may_exceed_entries};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::message::QueryResult;
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
@@ -29,10 +29,6 @@ struct Moves(VecDeque<(UnreadArray, Option<ErrorCode>)>);
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(AlterReplicaLogDirsRequest::parse)?;
-    if may_exceed_entries(arrived) {
-        let topics = decoded.dirs.iter().flat_map(|it| it.topics);
-        check_entries(topics.map(|topic| 1 + topic.partitions.len()))?;
-    }
 
     let denial = cx.core.access(&arrived.request).to_cluster().err();
     let directories = decoded.dirs.iter().filter(|it| !it.topics.is_empty());

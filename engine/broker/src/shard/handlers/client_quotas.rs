@@ -21,7 +21,7 @@ use crate::base::message::QueryResult;
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::parts::long_responses::{Rows, Slice};
-use crate::shard::handlers::{as_answer, check_entries};
+use crate::shard::handlers::as_answer;
 
 const MATCH_NAME: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
@@ -163,12 +163,6 @@ pub(super) fn handle_alter(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(AlterClientQuotasRequest::parse)?;
-    check_entries(
-        decoded
-            .entries
-            .iter()
-            .map(|it| 1 + it.entity.len() + it.ops.len()),
-    )?;
     let entries = decoded.entries.iter().map(|entry| SecurityChange::Quota {
         entity: entry
             .entity

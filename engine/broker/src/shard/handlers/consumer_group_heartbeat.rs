@@ -3,8 +3,8 @@
 use highwater_groups::ConsumerHeartbeat;
 use highwater_wire::consumer_group_heartbeat as wire;
 
+use super::Handled;
 use super::group_members::{assignment_encoder, heartbeat_of, send_heartbeat};
-use super::{Handled, check_entries};
 use crate::base::request::Arrived;
 use crate::parts::context::Context;
 use crate::shard::Owners;
@@ -12,13 +12,6 @@ use crate::shard::Owners;
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(wire::ConsumerGroupHeartbeatRequest::parse)?;
     let owned = decoded.topic_partitions;
-    check_entries(
-        owned
-            .into_iter()
-            .flatten()
-            .map(|it| 1 + it.partitions.len())
-            .chain(decoded.subscribed_topic_names.map(|it| it.len())),
-    )?;
     let heartbeat = ConsumerHeartbeat {
         topics: decoded
             .subscribed_topic_names

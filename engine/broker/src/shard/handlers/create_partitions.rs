@@ -8,16 +8,11 @@ use highwater_wire::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
 
-use super::{Context, Encoded, Handled, Owners, Respond, as_answer, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond, as_answer};
 use crate::base::request::Arrived;
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(CreatePartitionsRequest::parse)?;
-    check_entries(decoded.topics.iter().map(|topic| {
-        let assignments = topic.assignments.unwrap_or_default();
-        let brokers = assignments.iter().map(|one| one.broker_ids.len());
-        1 + assignments.len() + brokers.sum::<usize>()
-    }))?;
     let topics = decoded
         .topics
         .iter()

@@ -15,7 +15,7 @@ use highwater_wire::create_topics::{
 };
 
 use super::describe_configs::{SOURCE_TOPIC, default_source};
-use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code};
 use crate::base::request::Arrived;
 use crate::core::Core;
 
@@ -29,10 +29,6 @@ pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrive
         handle_restore(cx, owners, arrived, step);
         return Ok(());
     }
-    check_entries(decoded.topics.iter().map(|topic| {
-        let brokers = topic.assignments.iter().map(|one| one.broker_ids.len());
-        1 + topic.assignments.len() + topic.configs.len() + brokers.sum::<usize>()
-    }))?;
     let topics = decoded
         .topics
         .iter()

@@ -14,7 +14,7 @@ use highwater_wire::delete_groups::{
 };
 use serde_json::json;
 
-use super::{Context, Encoded, Handled, Owners, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::audit::ChangeLog;
@@ -27,7 +27,6 @@ struct Deletions(VecDeque<(String, Option<ErrorCode>)>);
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DeleteGroupsRequest::parse)?;
-    check_entries([decoded.groups_names.len()])?;
 
     let access = cx.core.access(&arrived.request);
     let mut log = ChangeLog::of(access);

@@ -3,18 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use highwater_base::ErrorCode;
+use highwater_base::{ErrorCode, Now};
 use highwater_meta::image::is_internal;
 use highwater_security::acl::{CLUSTER, Operation, ResourceType};
+use highwater_store::{Hole, Loss};
 use highwater_wire::Array;
 use highwater_wire::delete_records::{
-    DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
-    DeleteRecordsTopicResult,
+    DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
+    DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
 use serde_json::json;
 
 use super::{Context, Encoded, Handled, Owners, Respond, as_code};
-use crate::base::message::{Query, QueryResult};
+use crate::base::message::{GapRequest, Query, QueryResult};
 use crate::base::request::Arrived;
 use crate::core::audit::ChangeLog;
 use crate::core::gather::Replies;
@@ -28,17 +29,12 @@ const ACCEPT_LOSS: i8 = 2;
 /// Kafka: the first may delete more.
 fn offsets_of<'a>(
     decoded: &DeleteRecordsRequest<'a>,
-) -> BTreeMap<&'a str, BTreeMap<i32, (i64, i8)>> {
-    let mut offsets: BTreeMap<&str, BTreeMap<i32, (i64, i8)>> = BTreeMap::new();
+) -> BTreeMap<&'a str, BTreeMap<i32, DeleteRecordsPartition>> {
+    let mut offsets: BTreeMap<&str, BTreeMap<i32, DeleteRecordsPartition>> = BTreeMap::new();
     for topic in decoded.topics.iter() {
-        let of_topic = offsets.entry(topic.name).or_default();
         let partitions = topic.partitions.iter();
-        of_topic.extend(partitions.map(|requested| {
-            (
-                requested.partition_index,
-                (requested.offset, requested.compact),
-            )
-        }));
+        let of_topic = offsets.entry(topic.name).or_default();
+        of_topic.extend(partitions.map(|requested| (requested.partition_index, requested)));
     }
     offsets
 }
@@ -49,6 +45,59 @@ fn check_compact(compact: i8) -> Result<(), ErrorCode> {
         Ok(())
     } else {
         Err(ErrorCode::InvalidRequest)
+    }
+}
+
+/// What a request asks of one partition, and whether the kind of its topic allows that.
+fn query_of(
+    requested: &DeleteRecordsPartition,
+    now: Now,
+    is_internal: bool,
+    is_protected: bool,
+) -> (Query, Result<(), ErrorCode>) {
+    let (offset, compact) = (requested.offset, requested.compact);
+
+    if requested.gap_to >= 0 {
+        let hole = Hole {
+            from: requested.gap_from,
+            to: requested.gap_to,
+        };
+        let request = GapRequest {
+            loss: Loss {
+                hole,
+                aborts_transactions: requested.gap_aborts_transactions,
+            },
+            needs_size: requested.gap_needs_size,
+            validate_only: requested.gap_validate_only,
+        };
+        (Query::MakeGap(request), Ok(()))
+    } else if compact != 0 {
+        let accepts_loss = compact == ACCEPT_LOSS;
+        (Query::Compact { accepts_loss }, check_compact(compact))
+    } else if offset == ALL && is_internal {
+        (Query::AcceptLoss, Ok(()))
+    } else {
+        let verdict = (!is_protected).ok_or(ErrorCode::PolicyViolation);
+        (Query::DeleteRecords { offset, now }, verdict)
+    }
+}
+
+fn audit_entry(topic: &str, requested: &DeleteRecordsPartition) -> serde_json::Value {
+    let partition = requested.partition_index;
+    if requested.gap_to >= 0 {
+        json!({
+            "topic": topic, "partition": partition, "action": "accept_loss",
+            "from": requested.gap_from, "to": requested.gap_to,
+            "aborts_transactions": requested.gap_aborts_transactions,
+            "validate_only": requested.gap_validate_only,
+        })
+    } else if requested.compact != 0 {
+        json!({
+            "topic": topic, "partition": partition, "action": "compact",
+            "accepts_loss": requested.compact == ACCEPT_LOSS,
+        })
+    } else {
+        json!({"topic": topic, "partition": partition, "offset": requested.offset})
     }
 }
 
@@ -71,50 +120,21 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             .is_ok_and(|it| it.config.compacts && !it.config.deletes)
             && !super::mirrors::is_copier(access);
         let is_fenced = super::mirrors::fences_deletion(access, topic);
-        for (partition, (offset, compact)) in offsets {
-            let (id, query) = match offset {
-                _ if compact != 0 => (
-                    id.and_then(|id| check_compact(compact).and(Ok(id))),
-                    Query::Compact {
-                        accepts_loss: compact == ACCEPT_LOSS,
-                    },
-                ),
-                ALL if is_internal => (id, Query::AcceptLoss),
-                offset if is_internal || only_compacts || is_fenced => {
-                    let refused = match id {
-                        Ok(_) | Err(ErrorCode::UnknownTopicOrPartition) => {
-                            Err(ErrorCode::PolicyViolation)
-                        }
-                        denied => denied,
-                    };
-                    (
-                        refused,
-                        Query::DeleteRecords {
-                            offset,
-                            now: cx.now,
-                        },
-                    )
+        let is_protected = is_internal || only_compacts || is_fenced;
+        for (partition, requested) in offsets {
+            let (query, verdict) = query_of(&requested, cx.now, is_internal, is_protected);
+            let id = match (id, verdict) {
+                (Err(ErrorCode::UnknownTopicOrPartition), Err(ErrorCode::PolicyViolation)) => {
+                    Err(ErrorCode::PolicyViolation)
                 }
-                offset => (
-                    id,
-                    Query::DeleteRecords {
-                        offset,
-                        now: cx.now,
-                    },
-                ),
+                (id, verdict) => id.and_then(|id| verdict.and(Ok(id))),
             };
-            log.add(id.err(), || match compact {
-                0 => json!({"topic": topic, "partition": partition, "offset": offset}),
-                _ => json!({
-                    "topic": topic, "partition": partition, "action": "compact",
-                    "accepts_loss": compact == ACCEPT_LOSS,
-                }),
-            });
+            log.add(id.err(), || audit_entry(topic, &requested));
             parts.push((id, partition, query));
         }
     }
     log.finish();
-    cx.query(arrived.hold(), encode, parts);
+    cx.query(arrived.hold(), encode, parts, Some(decoded.timeout_ms));
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use highwater_wire::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 
-use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code};
 use crate::base::request::Arrived;
 
 /// The name and the id (zero for none) that the request gives each topic.
@@ -33,7 +33,6 @@ fn reference(name: Option<&str>, id: TopicId) -> TopicRef {
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DeleteTopicsRequest::parse)?;
-    check_entries([decoded.topics.len(), decoded.topic_names.len()])?;
     let change = Change::DeleteTopics {
         topics: named(arrived.request.version, &decoded)
             .into_iter()

@@ -11,7 +11,7 @@ use highwater_wire::describe_groups::{
 };
 
 use super::authorized_operations::if_requested;
-use super::{Context, Encoded, Handled, Owners, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
@@ -31,7 +31,6 @@ struct ClassicGroups {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeGroupsRequest::parse)?;
-    check_entries([decoded.groups.len()])?;
     let groups = ClassicGroups {
         ids: Names::as_requested(decoded.groups),
         includes_operations: decoded.include_authorized_operations,

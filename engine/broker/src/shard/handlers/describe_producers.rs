@@ -8,7 +8,7 @@ use highwater_wire::describe_producers::{
     TopicRequest, TopicResponse,
 };
 
-use super::{Context, Encoded, Handled, Owners, check_entries};
+use super::{Context, Encoded, Handled, Owners};
 use crate::base::message::{Query, QueryResult};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
@@ -27,12 +27,6 @@ struct RequestedProducers {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeProducersRequest::parse)?;
-    check_entries(
-        decoded
-            .topics
-            .iter()
-            .map(|it| 1 + it.partition_indexes.len()),
-    )?;
 
     let rows = PartitionRows::requested(cx.core, UnreadArray::of(decoded.topics), |_, topics| {
         let topic: TopicRequest<'_> = topics.pop()?;

@@ -11,7 +11,7 @@ use highwater_wire::describe_quorum::{
     QuorumObserver, QuorumPartition, QuorumReplica, QuorumTopic,
 };
 
-use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code};
 use crate::base::request::Arrived;
 
 /// What Kafka's tools call the way to whoever keeps the metadata.
@@ -21,7 +21,6 @@ const UNKNOWN: i64 = -1;
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeQuorumRequest::parse)?;
-    check_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
     let mut wanted = decoded.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions.map(move |partition| (topic.topic_name, partition.partition_index))

@@ -8,7 +8,7 @@ use highwater_wire::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
 };
 
-use super::{Context, Encoded, Handled, Owners, check_entries};
+use super::{Context, Encoded, Handled, Owners};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::parts::coordinators::transactions::Describe;
@@ -25,7 +25,6 @@ struct Transactions {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(DescribeTransactionsRequest::parse)?;
-    check_entries([decoded.transactional_ids.len()])?;
     let ids = Names::sorted(decoded.transactional_ids);
     cx.inquire(arrived.request, Transactions { ids });
     Ok(())

@@ -12,7 +12,7 @@ use highwater_wire::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 
-use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code};
 use crate::base::request::Arrived;
 use crate::core::Core;
 
@@ -26,8 +26,6 @@ const UNCLEAN: i8 = 1;
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ElectLeadersRequest::parse)?;
-    let named = decoded.topic_partitions.unwrap_or_default();
-    check_entries(named.iter().map(|topic| topic.partitions.len()))?;
     let is_unclean = decoded.election_type == UNCLEAN;
     let partitions = match decoded.topic_partitions {
         Some(_) => named_by(&decoded),

@@ -17,7 +17,7 @@ use highwater_tiering::format::Prefix;
 use highwater_tiering::purge;
 use highwater_wire::erase_copies::{EraseCopiesRequest, EraseCopiesResponse};
 
-use super::{Context, Handled, Owners, check_entries};
+use super::{Context, Handled, Owners};
 use crate::base::erasure::{Extent, FoundCopy, Order, Place, Subject};
 use crate::base::request::Arrived;
 use crate::core::Core;
@@ -31,11 +31,6 @@ type Rejection = (ErrorCode, String);
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let request = arrived.decode(EraseCopiesRequest::parse)?;
-    check_entries([
-        request.partitions.len(),
-        request.purged_partitions.len(),
-        request.deleted_topics.len(),
-    ])?;
 
     let permitted = check_operator(cx.core.access(&arrived.request), "files by an erasure");
     let topic = permitted

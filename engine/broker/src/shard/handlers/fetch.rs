@@ -7,7 +7,7 @@ use highwater_base::transaction::Isolation;
 use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::fetch::FetchRequest;
 
-use super::{Context, Handled, Owners, check_entries, may_exceed_entries};
+use super::{Context, Handled, Owners};
 use crate::base::fetch::pending::{PendingFetch, SessionAnswer};
 use crate::base::fetch::session::{
     FetchSession, FetchTarget, PartitionName, Position, Revision, SessionRequest,
@@ -35,10 +35,6 @@ const PARTITIONS_COUNTED: u64 = 4;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(FetchRequest::parse)?;
-    if may_exceed_entries(arrived) {
-        let topics = decoded.topics.iter();
-        check_entries(topics.map(|topic| topic.partitions.len().max(1)))?;
-    }
     let (core, fetches) = (&mut *cx.core, &mut *cx.fetches);
     let request = arrived.request;
     let mut fetch = fetches.entry(core, request);

@@ -17,7 +17,7 @@ use highwater_wire::find_coordinator::{
 };
 use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond};
 use crate::base::identity::AdvertisedBroker;
 use crate::base::message::QueryResult;
 use crate::base::request::{Arrived, Request};
@@ -55,7 +55,6 @@ fn topic_of(key_type: i8) -> Result<&'static InternalTopic, (ErrorCode, &'static
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(FindCoordinatorRequest::parse)?;
-    check_entries([decoded.coordinator_keys.len()])?;
     let request = arrived.request;
     if let Ok(topic) = topic_of(decoded.key_type)
         && cx.core.image.topic_by_name(topic.name).is_none()

@@ -11,7 +11,7 @@ use highwater_security::acl::ResourceType;
 use highwater_wire::Array;
 
 use super::authorized_operations::if_requested;
-use super::{Context, Encoded, Handled, check_entries};
+use super::{Context, Encoded, Handled};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::access::Access;
@@ -183,7 +183,6 @@ pub(super) fn describe_each<L: Layout>(
     ids: Array<'_, &str>,
     includes_operations: bool,
 ) -> Handled {
-    check_entries([ids.len()])?;
     let descriptions = Descriptions::<L> {
         ids: Names::sorted(ids),
         includes_operations,

@@ -6,7 +6,7 @@ use highwater_wire::inspect_restore::{
 };
 use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Encoded, Handled, Owners, check_entries};
+use super::{Context, Encoded, Handled, Owners};
 use crate::base::message::QueryResult;
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
@@ -22,7 +22,6 @@ const NAME_BYTES: usize = 64;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let names = arrived.decode(InspectRestoreRequest::parse)?.topics;
-    check_entries([names.len()])?;
 
     let request = arrived.request;
     if let Err(error) = check_operator(cx.core.access(&request), "the cluster by a restore") {

@@ -5,7 +5,7 @@ use highwater_groups::{LeavingMember, LeftMember};
 use highwater_wire::Array;
 use highwater_wire::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
 
-use super::{Context, Encoded, Handled, Owners, Respond, answer_of, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond, answer_of, as_code};
 use crate::base::request::Arrived;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
@@ -15,7 +15,6 @@ const MEMBERS_FROM: i16 = 3;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(LeaveGroupRequest::parse)?;
-    check_entries([decoded.members.len()])?;
     let members = if arrived.request.version < MEMBERS_FROM {
         vec![LeavingMember {
             member: decoded.member_id.to_string(),

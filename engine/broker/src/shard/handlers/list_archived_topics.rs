@@ -21,7 +21,7 @@ use highwater_wire::list_archived_topics::{
     ArchivedTopic, ListArchivedTopicsRequest, ListArchivedTopicsResponse,
 };
 
-use super::{Context, Encoded, Handled, Owners, check_entries};
+use super::{Context, Encoded, Handled, Owners};
 use crate::base::request::Arrived;
 use crate::owners::metadata::screening::check_operator;
 use crate::owners::tiering::settings::bucket_named;
@@ -62,7 +62,6 @@ impl Limits {
 
 pub(super) fn handle(cx: &mut Context<'_>, owners: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let request = arrived.decode(ListArchivedTopicsRequest::parse)?;
-    check_entries([request.topics.len()])?;
     let version = arrived.request.version;
     if let Err(error) = check_operator(cx.core.access(&arrived.request), "the use of a bucket") {
         cx.core.respond(&arrived.request, cx.out, |_, bytes| {

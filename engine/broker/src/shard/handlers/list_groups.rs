@@ -9,7 +9,7 @@ use highwater_security::acl::ResourceType;
 use highwater_wire::Array;
 use highwater_wire::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
-use super::{Context, Encoded, Handled, Owners, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::parts::coordinators::groups::ask;
@@ -33,7 +33,6 @@ fn texts<'a>(array: Array<'a, &'a str>) -> Vec<String> {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListGroupsRequest::parse)?;
-    check_entries([decoded.states_filter.len(), decoded.types_filter.len()])?;
     let cores = match cx.core.image.topic_by_name(OFFSETS_TOPIC) {
         Some(_) => cx.core.cores,
         None => 0,

@@ -49,7 +49,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
     let isolation = Isolation::from_code(decoded.isolation_level);
 
     let topics = UnreadArray::of(decoded.topics);
-    let rows = PartitionRows::requested(cx.core, topics, move |_, topics| {
+    let mut rows = PartitionRows::requested(cx.core, topics, move |_, topics| {
         let topic: ListOffsetsTopic<'_> = topics.pop()?;
         let partitions = topic.partitions.iter().map(|requested| RequestedOffset {
             partition: requested.partition_index,
@@ -61,6 +61,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         });
         Some((topic.name.into(), partitions.collect()))
     });
+    rows.timeout_ms = Some(decoded.timeout_ms);
     cx.query_partitions(request, rows);
     Ok(())
 }

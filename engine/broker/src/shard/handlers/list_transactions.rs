@@ -13,7 +13,7 @@ use highwater_wire::list_transactions::{
 };
 use highwater_wire::pattern::Pattern;
 
-use super::{Context, Encoded, Handled, Owners, check_entries};
+use super::{Context, Encoded, Handled, Owners};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::parts::coordinators::transactions::List;
@@ -39,10 +39,6 @@ fn state_named(name: &str) -> Option<State> {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListTransactionsRequest::parse)?;
-    check_entries([
-        decoded.state_filters.len(),
-        decoded.producer_id_filters.len(),
-    ])?;
     let pattern = decoded
         .transactional_id_pattern
         .filter(|it| !it.is_empty())

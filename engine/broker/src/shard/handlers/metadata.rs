@@ -19,7 +19,7 @@ use highwater_wire::metadata::{
 use highwater_wire::{Array, EncodeError};
 
 use super::authorized_operations::if_requested;
-use super::{Context, Encoded, Handled, Owners, REQUEST_ENTRIES_MAX, as_code};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::offline::NO_LEADER;
 use crate::base::request::{Arrived, HeldRequest, Request};
 use crate::core::Core;
@@ -288,7 +288,6 @@ fn missing_topics<'a>(
     }
     let topics: Vec<NewTopic> = names
         .into_iter()
-        .take(REQUEST_ENTRIES_MAX)
         .map(|name| NewTopic {
             name: name.to_string(),
             partitions: -1,
@@ -508,7 +507,7 @@ mod tests {
     #[test]
     fn a_million_missing_topics_are_found_in_little_time() {
         // Looking each name up among all missing ones so far would not come to an end here.
-        const NAMES: usize = 2 * REQUEST_ENTRIES_MAX;
+        const NAMES: usize = 1_000_000;
         let image = image();
         let names: Vec<String> = (0..NAMES / 2).map(|at| format!("{at:0100}")).collect();
         let twice = names.iter().chain(&names).map(|name| by_name(name));

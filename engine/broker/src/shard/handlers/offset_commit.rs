@@ -15,7 +15,7 @@ use highwater_wire::offset_commit::{
 };
 use serde_json::json;
 
-use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code};
 use crate::base::partition_table::TopicEntry;
 use crate::base::request::Arrived;
 use crate::core::access::Access;
@@ -32,8 +32,6 @@ const UNKNOWN_GROUP_FROM: i16 = 9;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetCommitRequest::parse)?;
-    let partitions = decoded.topics.iter().map(|topic| topic.partitions.len());
-    check_entries(partitions)?;
     let mut request = ClientRequest::new(arrived.hold(), encode);
     let mut offsets = Vec::new();
     let access = cx.core.access(&arrived.request);

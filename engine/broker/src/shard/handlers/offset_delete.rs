@@ -12,7 +12,7 @@ use highwater_wire::offset_delete::{
 use serde_json::json;
 
 use super::offset_commit::merged;
-use super::{Context, Encoded, Handled, Owners, Respond, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond, as_code};
 use crate::base::request::Arrived;
 use crate::core::audit::ChangeLog;
 use crate::parts::coordinators::groups::ask;
@@ -21,7 +21,6 @@ use crate::shard::handlers::answer_of;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetDeleteRequest::parse)?;
-    check_entries(decoded.topics.iter().map(|topic| topic.partitions.len()))?;
     let mut request = ClientRequest::new(arrived.hold(), encode);
     let mut topics = Vec::new();
     let access = cx.core.access(&arrived.request);

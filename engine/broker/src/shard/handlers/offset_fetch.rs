@@ -16,7 +16,7 @@ use highwater_wire::offset_fetch::{
 };
 
 use super::offset_commit::TOPIC_ID_FROM;
-use super::{Context, Encoded, Handled, Owners, as_code, check_entries, may_exceed_entries};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::core::access::Access;
@@ -38,8 +38,8 @@ const READ_BYTES: usize = 8 << 10;
 
 /// The groups that have not been asked.
 struct OffsetInquiry {
-    /// The only group of a version before [`GROUPS_FROM`].
-    single: Option<Part<Self>>,
+    /// The only group of a version before [`GROUPS_FROM`], or one that the previous parts already had.
+    next: Option<Part<Self>>,
     groups: UnreadArray,
     require_stable: bool,
     /// The error of the last group, which those versions have for the whole response.
@@ -66,18 +66,6 @@ struct TopicRow {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(OffsetFetchRequest::parse)?;
-    if may_exceed_entries(arrived) {
-        let single = decoded.topics.into_iter().flatten();
-        let several = decoded.groups.iter().filter_map(|it| it.topics).flatten();
-        let topics = single
-            .map(|it| it.partition_indexes)
-            .chain(several.map(|it| it.partition_indexes));
-        check_entries(
-            topics
-                .map(|it| 1 + it.len())
-                .chain([decoded.groups.len().max(1)]),
-        )?;
-    }
 
     let (request, require_stable) = (arrived.request, decoded.require_stable);
     let single = (request.version < GROUPS_FROM).then(|| {
@@ -94,7 +82,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         )
     });
     let inquiry = OffsetInquiry {
-        single,
+        next: single,
         groups: UnreadArray::of(decoded.groups),
         require_stable,
         error: ErrorCode::None,
@@ -176,11 +164,11 @@ impl Inquiry for OffsetInquiry {
     type Item = TopicRow;
 
     fn parts_left(&self) -> usize {
-        usize::from(self.single.is_some()) + self.groups.len()
+        usize::from(self.next.is_some()) + self.groups.len()
     }
 
     fn next_parts(&mut self, core: &Core, request: &Request, count: usize) -> Vec<Part<Self>> {
-        let mut parts = Vec::from_iter(self.single.take());
+        let mut parts = Vec::from_iter(self.next.take());
         let before = self.groups.bytes();
         while parts.len() < count
             && before - self.groups.bytes() < READ_BYTES
@@ -192,13 +180,14 @@ impl Inquiry for OffsetInquiry {
                 all.iter()
                     .map(|it| (it.name, it.topic_id, it.partition_indexes))
             });
-            parts.push(part_for(
-                core,
-                request,
-                identity,
-                topics,
-                self.require_stable,
-            ));
+            let part = part_for(core, request, identity, topics, self.require_stable);
+
+            // The coordinator copies a group's offsets for each part, so a repetition comes later.
+            if parts.iter().any(|(key, ..)| key.0 == group.group_id) {
+                self.next = Some(part);
+                break;
+            }
+            parts.push(part);
         }
         parts
     }

@@ -19,7 +19,7 @@ use highwater_wire::list_partition_reassignments::{
 };
 
 use super::denial::is_change_denied;
-use super::{Context, Encoded, Handled, Owners, Respond, as_answer, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond, as_answer};
 use crate::base::request::Arrived;
 use crate::core::Core;
 
@@ -29,13 +29,6 @@ pub(super) fn handle_alter(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(AlterPartitionReassignmentsRequest::parse)?;
-    check_entries(decoded.topics.iter().map(|topic| {
-        let brokers = topic
-            .partitions
-            .iter()
-            .map(|it| it.replicas.map_or(0, |it| it.len()));
-        topic.partitions.len() + brokers.sum::<usize>()
-    }))?;
     let pinning = match decoded.pinning {
         0 => Pinning::Pin,
         1 => Pinning::Keep,
@@ -113,7 +106,6 @@ fn encode_altered(to: Respond<'_>, outcome: &ChangeOutcome) -> Encoded {
 
 pub(super) fn handle_list(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ListPartitionReassignmentsRequest::parse)?;
-    check_entries(decoded.topics.iter().map(Array::len))?;
     let request = arrived.request;
     cx.core.respond(&request, cx.out, |core, bytes| {
         encode_listed(core, request.version, &decoded, bytes)

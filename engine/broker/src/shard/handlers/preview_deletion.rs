@@ -25,7 +25,7 @@ use highwater_wire::preview_deletion::{
 };
 use highwater_wire::{Array, EncodeError};
 
-use super::{Context, Encoded, Handled, Owners, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, as_code};
 use crate::base::message::{Query, QueryResult};
 use crate::base::preview::Proposal;
 use crate::base::request::{Arrived, Request};
@@ -240,10 +240,6 @@ impl Plan {
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let request = arrived.decode(PreviewDeletionRequest::parse)?;
-    check_entries([
-        request.settings.len(),
-        request.partitions.map_or(0, |rows| rows.len()),
-    ])?;
 
     let unread = request.partitions.map(UnreadArray::of).unwrap_or_default();
     let mut plan = Box::new(Plan {

@@ -8,7 +8,7 @@ use highwater_security::acl::{CLUSTER, Operation, ResourceType};
 use highwater_wire::Acks;
 use highwater_wire::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 
-use super::{Context, Handled, Owners, check_entries, may_exceed_entries};
+use super::{Context, Handled, Owners};
 use crate::base::connection::Answer;
 use crate::base::message::{Message, ProducePart, ProduceResult};
 use crate::base::partition_table::{Owner, TopicEntry};
@@ -26,10 +26,6 @@ const TOPIC_ID_FROM: i16 = 13;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(ProduceRequest::parse)?;
-    if may_exceed_entries(arrived) {
-        let topics = decoded.topic_data.iter();
-        check_entries(topics.map(|topic| topic.partition_data.len().max(1)))?;
-    }
 
     let (core, produces) = (&mut *cx.core, &mut *cx.produces);
     let request = arrived.request;

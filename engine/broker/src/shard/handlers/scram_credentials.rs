@@ -23,7 +23,7 @@ use crate::base::message::QueryResult;
 use crate::base::request::{Arrived, Request};
 use crate::core::Core;
 use crate::parts::long_responses::{Rows, Slice};
-use crate::shard::handlers::{as_answer, check_entries};
+use crate::shard::handlers::as_answer;
 
 /// The users of one slice, and the size of a row.
 const SLICE_USERS: usize = 256;
@@ -41,7 +41,6 @@ pub(super) fn handle_describe(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(DescribeUserScramCredentialsRequest::parse)?;
-    check_entries(decoded.users.iter().map(Array::len))?;
     if decoded.users.is_none_or(|it| it.is_empty()) {
         let rows = Box::new(UserRows {
             from: Some(String::new()),
@@ -250,7 +249,6 @@ pub(super) fn handle_alter(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(AlterUserScramCredentialsRequest::parse)?;
-    check_entries([decoded.deletions.len(), decoded.upsertions.len()])?;
     let random = owners.logins.nonces.generate();
     // Nothing is hashed for a client without the right. The audit log needs only the name.
     let is_permitted = cx.core.access(&arrived.request).to_cluster().is_ok();

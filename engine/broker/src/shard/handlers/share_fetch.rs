@@ -11,7 +11,7 @@ use highwater_wire::share_acknowledge::ShareAcknowledgeRequest;
 use highwater_wire::share_fetch::ShareFetchRequest;
 use highwater_wire::{ApiKey, DecodeError};
 
-use super::{Handled, check_entries};
+use super::Handled;
 use crate::base::envelope::Address;
 use crate::base::request::Arrived;
 use crate::core::Core;
@@ -166,14 +166,6 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
             .iter()
             .map(|it| it.partitions.len()),
     )?;
-    check_entries(
-        decoded
-            .topics
-            .iter()
-            .flat_map(|it| it.partitions)
-            .flat_map(|it| it.acknowledgement_batches)
-            .map(|it| 1 + it.acknowledge_types.len()),
-    )?;
     let mut request = new_request(
         cx.core,
         arrived,
@@ -232,14 +224,6 @@ pub(super) fn handle_acknowledge(
 ) -> Handled {
     let decoded = arrived.decode(ShareAcknowledgeRequest::parse)?;
     check_partitions(decoded.topics.iter().map(|it| it.partitions.len()))?;
-    check_entries(
-        decoded
-            .topics
-            .iter()
-            .flat_map(|it| it.partitions)
-            .flat_map(|it| it.acknowledgement_batches)
-            .map(|it| 1 + it.acknowledge_types.len()),
-    )?;
     let mut request = new_request(
         cx.core,
         arrived,

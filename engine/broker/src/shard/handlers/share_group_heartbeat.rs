@@ -5,15 +5,14 @@ use std::collections::BTreeSet;
 use highwater_groups::{ConsumerHeartbeat, Extension};
 use highwater_wire::share_group_heartbeat as wire;
 
+use super::Handled;
 use super::group_members::{assignment_encoder, heartbeat_of, send_heartbeat};
-use super::{Handled, check_entries};
 use crate::base::request::Arrived;
 use crate::parts::context::Context;
 use crate::shard::Owners;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(wire::ShareGroupHeartbeatRequest::parse)?;
-    check_entries(decoded.subscribed_topic_names.map(|it| it.len()))?;
     let heartbeat = ConsumerHeartbeat {
         extension: Extension::Share {
             members_max: cx.core.node.config.group_share_max_size as usize,

@@ -12,7 +12,7 @@ use highwater_wire::{
 };
 use serde_json::json;
 
-use super::{Handled, answer_of, check_entries, list};
+use super::{Handled, answer_of, list};
 use crate::base::message::Message;
 use crate::base::request::Arrived;
 use crate::core::access::Access;
@@ -55,12 +55,6 @@ pub(super) fn handle_describe(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(describe::DescribeShareGroupOffsetsRequest::parse)?;
-    let topics = decoded.groups.iter().filter_map(|it| it.topics).flatten();
-    check_entries(
-        topics
-            .map(|it| 1 + it.partitions.len())
-            .chain([decoded.groups.len()]),
-    )?;
     let measure: Finish<_> = Box::new(|core, out, held, replies: Responses<ask::Share>| {
         let partitions =
             BTreeSet::from_iter(replies.iter().flatten().flat_map(|it| it.keys().copied()));
@@ -178,7 +172,6 @@ fn encode_describe(to: Respond<'_>, (replies, ends): &(Responses<ask::Share>, Lo
 
 pub(super) fn handle_alter(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(alter::AlterShareGroupOffsetsRequest::parse)?;
-    check_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
     let group = decoded.group_id;
     let access = cx.core.access(&arrived.request);
     let denial = access.denial(Operation::Read, ResourceType::Group, group);
@@ -259,7 +252,6 @@ pub(super) fn handle_delete(
     arrived: &Arrived<'_>,
 ) -> Handled {
     let decoded = arrived.decode(delete::DeleteShareGroupOffsetsRequest::parse)?;
-    check_entries([decoded.topics.len()])?;
     let group = decoded.group_id;
     let access = cx.core.access(&arrived.request);
     let denial = access.denial(Operation::Delete, ResourceType::Group, group);

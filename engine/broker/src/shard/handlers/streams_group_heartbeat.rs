@@ -16,7 +16,7 @@ use highwater_wire::{Array, streams_group_heartbeat as wire};
 use super::group_members::{
     Outcome, bounded, check_member, heartbeat_of, heartbeat_response, send_heartbeat,
 };
-use super::{Handled, check_entries, list};
+use super::{Handled, list};
 use crate::base::request::{Arrived, Request};
 use crate::core::{Core, Encoded, Respond};
 use crate::parts::context::Context;
@@ -24,15 +24,6 @@ use crate::shard::Owners;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(wire::StreamsGroupHeartbeatRequest::parse)?;
-    let tasks = [decoded.active_tasks, decoded.standby_tasks]
-        .into_iter()
-        .flatten()
-        .flatten();
-    check_entries(
-        tasks
-            .map(|it| 1 + it.partitions.len())
-            .chain(decoded.client_tags.map(|it| it.len())),
-    )?;
     let heartbeat = extension(cx.core, &arrived.request, &decoded).map(|it| ConsumerHeartbeat {
         extension: Extension::Streams(it),
         rebalance_timeout_ms: Some(decoded.rebalance_timeout_ms).filter(|ms| *ms >= 0),

@@ -5,7 +5,7 @@ use highwater_groups::{MemberIdentity, SyncRequest};
 use highwater_security::acl::ResourceType;
 use highwater_wire::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
-use super::{Context, Encoded, Handled, Owners, Respond, answer_of, as_code, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond, answer_of, as_code};
 use crate::base::request::Arrived;
 use crate::parts::coordinators::groups::{Groups, ask};
 use crate::parts::host::requests::{ClientRequest, Responses};
@@ -15,7 +15,6 @@ const PROTOCOL_FROM: i16 = 5;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(SyncGroupRequest::parse)?;
-    check_entries([decoded.assignments.len()])?;
     let group_request = ask::Sync(SyncRequest {
         identity: MemberIdentity {
             group: decoded.group_id.to_string(),

@@ -13,7 +13,7 @@ use highwater_wire::txn_offset_commit::{
 };
 
 use super::offset_commit::merged;
-use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond};
 use crate::base::request::Arrived;
 use crate::parts::coordinators::groups::ask;
 use crate::parts::host::requests::{ClientRequest, Responses};
@@ -24,7 +24,6 @@ const V2_FROM: i16 = 5;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(TxnOffsetCommitRequest::parse)?;
-    check_entries(decoded.topics.iter().map(|it| 1 + it.partitions.len()))?;
     let producer = ProducerEpoch::new(decoded.producer_id, decoded.producer_epoch);
     let (mut request, mut offsets) = (ClientRequest::new(arrived.hold(), encode), Vec::new());
     let access = cx.core.access(&arrived.request);

@@ -9,7 +9,7 @@ use highwater_wire::write_txn_markers::{
 };
 use serde_json::json;
 
-use super::{Context, Encoded, Handled, Owners, Respond, check_entries};
+use super::{Context, Encoded, Handled, Owners, Respond};
 use crate::base::message::{Query, QueryResult};
 use crate::base::request::Arrived;
 use crate::core::audit::ChangeLog;
@@ -17,14 +17,6 @@ use crate::core::gather::Replies;
 
 pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>) -> Handled {
     let decoded = arrived.decode(WriteTxnMarkersRequest::parse)?;
-    check_entries(
-        decoded
-            .markers
-            .iter()
-            .flat_map(|it| it.topics)
-            .map(|it| 1 + it.partition_indexes.len())
-            .chain([decoded.markers.len()]),
-    )?;
     let mut queries = Vec::new();
     let mut log = ChangeLog::of(cx.core.access(&arrived.request));
     for it in decoded.markers {
@@ -53,7 +45,7 @@ pub(super) fn handle(cx: &mut Context<'_>, _: &mut Owners, arrived: &Arrived<'_>
         }
     }
     log.finish();
-    cx.query(arrived.hold(), encode, queries);
+    cx.query(arrived.hold(), encode, queries, None);
     Ok(())
 }
 

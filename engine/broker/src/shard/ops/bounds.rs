@@ -10,7 +10,7 @@ use highwater_port::CoreGauges;
 
 use crate::base::connection::Connection;
 use crate::shard::Shard;
-use crate::shard::handlers::REQUEST_ENTRIES_MAX;
+use crate::shard::request_memory;
 
 /// The parties that are reported for each resource.
 const HOLDERS_MAX: usize = 5;
@@ -152,7 +152,7 @@ impl Shard {
             process("topics", config.topics_max, Some(topics)),
             process("partitions", config.partitions_max, Some(partitions)),
             process("frame_bytes", config.frame_bytes_max, None),
-            process("change_entries", REQUEST_ENTRIES_MAX, None),
+            process("change_entries", request_memory::ENTRIES_MAX, None),
             process("producers_per_partition", PRODUCERS_PER_PARTITION_MAX, None),
             process("fetch_session_partitions", session_partitions, None),
             process("mail_in_a_row", gauges.mail_in_a_row_max, None),

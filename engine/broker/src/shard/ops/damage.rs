@@ -4,8 +4,9 @@
 
 use std::ops::Range;
 
+use highwater_base::Now;
 use highwater_meta::Topic;
-use highwater_ops::figures::{DamageFigures, DamagedPartition, PartitionFigures};
+use highwater_ops::figures::{DamageFigures, DamagedPartition, KeptPartition, PartitionFigures};
 use highwater_store::LogId;
 
 use super::cluster::replicas_of;
@@ -25,14 +26,33 @@ fn disk_full_since_ms(core: &Core, log: LogId) -> Option<i64> {
     core.store.disk_full_since_ms(log, core.meters.now_ns())
 }
 
+fn kept_by_future(
+    core: &Core,
+    now: Now,
+    topic: &Topic,
+    partitions: Range<u32>,
+) -> Vec<KeptPartition> {
+    let kept = logs_among(core, topic, partitions).filter_map(|(partition, log)| {
+        let end = core.store.kept_by_future_timestamp(now, log)?;
+        Some(KeptPartition {
+            topic: topic.name.to_string(),
+            partition,
+            end: end.0,
+        })
+    });
+    kept.collect()
+}
+
 pub(super) fn damage_of(
     core: &Core,
+    now: Now,
     topic: &Topic,
     partitions: Range<u32>,
     listed_max: usize,
 ) -> DamageFigures {
     let mut damage = DamageFigures {
         replicas: replicas_of(core, topic, partitions.clone()),
+        kept_by_future: kept_by_future(core, now, topic, partitions.clone()),
         ..DamageFigures::default()
     };
     if damage.replicas.under_min_isr > 0 {

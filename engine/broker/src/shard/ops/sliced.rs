@@ -204,7 +204,10 @@ impl Shard {
             match (&mut draft.answer, question) {
                 (Answer::Damage { damage, .. }, Question::Damage { listed_max, .. }) => {
                     let unlisted = listed_max - damage.partitions.len();
-                    damage.add(damage_of(&self.core, topic, some, unlisted), *listed_max);
+                    damage.add(
+                        damage_of(&self.core, now, topic, some, unlisted),
+                        *listed_max,
+                    );
                 }
                 (Answer::Topics { topics, .. } | Answer::Found(Found::Shares(topics)), _) => {
                     if some.start == 0 {

@@ -19,6 +19,7 @@ fn cluster_of(nodes: i32) -> (Controller, Image) {
         metadata_nodes: Vec::new(),
         topics_max: 100,
         partitions_max: 1000,
+        partition_memory_bytes: usize::MAX,
     };
     let mut image = Image::new(1, TopicConfig::default());
     for node in 1..=nodes {
@@ -350,4 +351,29 @@ fn a_wide_topic_is_placed_without_a_gap_between_its_records() {
             voters(&image, "a", partition - 3)[0]
         );
     }
+}
+
+#[test]
+fn partitions_are_rejected_once_the_fullest_node_has_no_memory_for_them() {
+    let (mut controller, mut image) = cluster_of(4);
+    controller.config.partition_memory_bytes =
+        crate::image::metadata_bytes(9, 36, 1) + 10 * crate::image::REPLICA_BYTES;
+    let mut create_next = |number: usize, assignments: &[&[i32]]| {
+        let factor = if assignments.is_empty() { 1 } else { -1 };
+        let change = create(&format!("t{number}"), factor, assignments);
+        run(&mut controller, &mut image, change).remove(0).map(drop)
+    };
+
+    // Each of these puts one replica on each node.
+    for number in 0..8 {
+        create_next(number, &[]).expect("a node has at most eight replicas");
+    }
+    let error = create_next(8, &[&[1], &[1], &[1]]).expect_err("node 1 would have eleven");
+    assert_eq!(error.code, ErrorCode::PolicyViolation);
+    assert!(
+        error.message.contains("partition_memory_bytes="),
+        "{}",
+        error.message
+    );
+    create_next(8, &[]).expect("each node has nine");
 }

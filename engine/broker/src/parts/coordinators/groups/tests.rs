@@ -322,6 +322,28 @@ fn a_coordinator_that_resumes_loads_its_own_uncommitted_writes() {
 }
 
 #[test]
+fn a_commit_on_a_frozen_drive_ends_and_counts_once_it_is_durable() {
+    for core in [0, 1] {
+        let (mut node, client) = node();
+        let group = group_on(core);
+        assert_eq!(commit(&mut node, client, &group, "orders", &[(0, 7)]), [0]);
+        node.hold_disk(core as usize);
+        let body = commit_body(&group, "orders", &[(0, 8)]);
+        node.request(0, client, ApiKey::OffsetCommit, COMMIT, &body);
+        node.settle();
+
+        node.pass_ms(20_000);
+        let answers = node.answers(0, client, ApiKey::OffsetCommit, COMMIT);
+        let codes: Vec<_> = answers.iter().flat_map(|it| codes_of(it)).collect();
+        assert_eq!(codes, [ErrorCode::NotCoordinator.code()]);
+
+        node.release_disk(core as usize);
+        node.pass_ms(1000);
+        assert_eq!(committed(&mut node, client, &[&group])[0].2, 8);
+    }
+}
+
+#[test]
 fn a_commit_that_finds_no_room_fails_and_the_next_one_succeeds() {
     for core in [0, 1] {
         let (mut node, client) = node();
