@@ -23,6 +23,7 @@ pub mod garbage;
 pub mod head;
 pub mod host;
 pub mod lineage;
+pub mod moment;
 pub mod object;
 pub mod owner;
 pub mod purge;

@@ -4,6 +4,8 @@
 mod archive;
 #[path = "formats/leader.rs"]
 mod leader;
+#[path = "formats/moment.rs"]
+mod moment;
 #[path = "../../store/tests/support/mod.rs"]
 mod support;
 #[path = "formats/versioned.rs"]

@@ -127,6 +127,8 @@ pub struct Config {
     pub check_ms: u64,
     /// How long dropped records stay restorable.
     pub quarantine_ms: u64,
+    /// The longest that a transaction can be open. An attached moment searches so far back.
+    pub transaction_ms_max: i64,
 }
 
 impl Config {
@@ -153,6 +155,7 @@ impl Config {
             interval_ms,
             check_ms: (interval_ms / 4).clamp(1, 1000),
             quarantine_ms: quarantine_ms.max(interval_ms),
+            transaction_ms_max: 15 * 60_000,
         }
     }
 }

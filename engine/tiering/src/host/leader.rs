@@ -34,6 +34,7 @@ use crate::host::jobs::{Config, Done, Job, Output, Session, job};
 use crate::host::outage::{Outages, Rest};
 use crate::host::settings::{Permission, Role, Settings};
 use crate::lineage::Note;
+use crate::moment::TransactionCut;
 use crate::object::put_object;
 use crate::owner::Renewal;
 
@@ -97,6 +98,8 @@ pub(super) struct Leader {
     /// What it serves instead of the head's span, and as of which moment.
     pub view: Option<(Span, i64)>,
     pub hidden_end: Option<attached::HiddenEnd>,
+    /// Set for an attached moment of a partition that has transactions.
+    pub transaction_cut: Option<Arc<TransactionCut>>,
     /// The result of the last comparison.
     pub coverage: Coverage,
     /// The offset and the reason of a cut by which another cluster has dropped records of this log.
@@ -149,6 +152,7 @@ impl Leader {
             conflicting: 0,
             view: None,
             hidden_end: None,
+            transaction_cut: None,
             coverage: Coverage::Unknown,
             foreign_cut: None,
             inherited_end: None,
@@ -235,6 +239,7 @@ impl Leader {
         *self = Leader {
             head: self.head.take(),
             view: self.view.take(),
+            transaction_cut: self.transaction_cut.take(),
             foreign_cut: self.foreign_cut,
             inherited_end: self.inherited_end,
             coverage: self.coverage,
@@ -436,7 +441,7 @@ impl Leader {
         }
         self.is_writing = true;
         if let Role::Attached { bucket, until_ms } = self.settings.role {
-            return Some(self.look(bucket, until_ms, cx.store.log_end(self.session.log).0));
+            return Some(self.look(cx, bucket, until_ms));
         }
         let owner = self.settings.owner?;
         let Some(known) = self.head.clone().filter(|_| self.stage != Stage::Closed) else {

@@ -212,7 +212,9 @@ impl Reader<'_> {
             .map_or(Timestamp::MAX, |(_, ms)| *ms);
         let heads = self.leader.head.iter();
         let undone = heads.flat_map(|head| head.body.aborted_as_of(moment_ms));
-        let chunk = with_aborted(chunk, extent.from..extent.to, undone);
+        let cuts = self.leader.transaction_cut.iter();
+        let unfinished = cuts.flat_map(|cut| cut.unfinished.iter().flatten().copied());
+        let chunk = with_aborted(chunk, extent.from..extent.to, undone.chain(unfinished));
 
         let offsets = self.search.from.max(extent.from)..self.end.min(extent.to);
         let (bytes, next) = chunk.slice(offsets, bytes_max);

@@ -11,6 +11,7 @@ use crate::chain::Version;
 use crate::format::{Extent, Prefix};
 use crate::head::{self, Head, Span};
 use crate::host::jobs::{Done, Job, Output, job};
+use crate::moment::{Moment, TransactionCut};
 use crate::object::Node;
 use crate::owner;
 
@@ -20,6 +21,7 @@ pub struct View {
     head: Version<Head>,
     span: Span,
     hidden: Option<HiddenEnd>,
+    cut: Option<TransactionCut>,
 }
 
 /// An archived extent that may have the last records of the moment.
@@ -124,7 +126,8 @@ async fn end_by(
 
 impl Leader {
     /// The job that reads the head, and finds the records that count.
-    pub(super) fn look(&self, id: BucketId, until_ms: Option<Timestamp>, log_end: i64) -> Job {
+    pub(super) fn look(&self, cx: &Context<'_>, id: BucketId, until_ms: Option<Timestamp>) -> Job {
+        let log_end = cx.store.log_end(self.session.log).0;
         let (session, prefix) = (self.session, self.settings.prefix);
         let moment_ms = until_ms.unwrap_or(Timestamp::MAX);
         let known = self.known_sequence();
@@ -134,7 +137,8 @@ impl Leader {
             .span()
             .map(|span| span.end)
             .filter(|end| Some(*end) < uploaded_end && self.hidden_end.is_none());
-        let earlier = self.hidden_end.clone();
+        let (earlier, earlier_cut) = (self.hidden_end.clone(), self.transaction_cut.clone());
+        let transaction_ms_max = cx.config.transaction_ms_max;
 
         let read = async move |bucket: &dyn Bucket| {
             let bucket = bucket.select(id)?;
@@ -145,11 +149,25 @@ impl Leader {
             }
 
             let span = head.body.as_of(moment_ms);
-            let (end, hidden) = match (until_ms, final_end) {
+            let (mut end, hidden) = match (until_ms, final_end) {
                 (None, _) => (span.end, None),
                 (Some(_), Some(end)) => (end, None),
                 (Some(ms), None) => find_end(bucket, prefix, &span, ms, earlier).await?,
             };
+
+            let mut cut = None;
+            if until_ms.is_some() && head.body.lineage().transactional_end > span.start {
+                let moment = Moment {
+                    bucket,
+                    prefix,
+                    span: &span,
+                    until_ms: moment_ms,
+                    transaction_ms_max,
+                };
+                let found = cut.insert(moment.cut(end, earlier_cut.as_deref()).await?);
+                // Without the list of unfinished transactions, any record could be part of one.
+                end = found.unfinished.as_ref().map_or(0, |_| found.end);
+            }
 
             let span = Span {
                 start: span.start.min(end),
@@ -158,7 +176,12 @@ impl Leader {
                     .map_or(end, |it| it.log_end(log_end).min(span.end)),
                 extents: span.clipped(0..end).collect(),
             };
-            Ok(View { head, span, hidden })
+            Ok(View {
+                head,
+                span,
+                hidden,
+                cut,
+            })
         };
         job(async move |bucket| Done::Viewed {
             session,
@@ -171,14 +194,24 @@ impl Leader {
         let Role::Attached { until_ms, .. } = self.settings.role else {
             return;
         };
-        let View { head, span, hidden } = match result {
+        let View {
+            head,
+            span,
+            hidden,
+            cut,
+        } = match result {
             Ok(found) => found,
             Err(error) => return self.fail(cx, &error),
         };
 
         let moment_ms = until_ms.unwrap_or(Timestamp::MAX);
         let log_end = cx.store.log_end(self.session.log).0;
-        let problem = if span.end < log_end {
+        let problem = if cut.as_ref().is_some_and(|it| it.unfinished.is_none()) {
+            Some(
+                "too many transactions with records of that moment were committed after it; copy the \
+                 moment with `highwater cluster restore --until`",
+            )
+        } else if span.end < log_end {
             Some(
                 "the bucket's owner has deleted or cut the topic, or the moment ends before an object that \
                  was archived; delete this topic, and attach it again",
@@ -195,6 +228,7 @@ impl Leader {
         self.succeed(cx);
         let partial = hidden.as_ref().map(HiddenEnd::problem);
         self.hidden_end = hidden;
+        self.transaction_cut = cut.map(Arc::new);
         self.problem = problem.map(str::to_owned).or(partial);
         self.view = Some((span, moment_ms));
         self.head = Some(Arc::new(head));
