@@ -7,6 +7,9 @@ replicas: null
 replicasMax: 12
 # "" = the namespace. It cannot change later.
 clusterName: ""
+# IPv4 or IPv6: the primary family of the Kubernetes cluster. It cannot change later.
+# "" = as installed, or else IPv4.
+ipFamily: ""
 
 image:
   repository: highwater

@@ -4,7 +4,6 @@ import base64
 import contextlib
 import re
 import shutil
-import socket
 import threading
 import time
 import urllib.error
@@ -13,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 from deployment import seccomp
-from deployment.runtime import Container, Member, Runtime, get
+from deployment.runtime import Container, Member, Runtime, address_of, get
 from kit import commands
-from kit.kubernetes import CORE, NAMESPACE, PORT, SERVICE_HOST, Api
+from kit.kubernetes import CORE, NAMESPACE, PORT, Api
 from packager import VERSION
 
 ZONES = ("east", "west", "north", "south")
@@ -138,7 +137,8 @@ class Kubelet(threading.Thread):
         (container,) = spec["containers"]
         assert container["image"] == f"highwater:{VERSION}"
         variables = {it["name"]: self._variable(pod, it) for it in container.get("env", [])}
-        variables |= {"KUBERNETES_SERVICE_HOST": SERVICE_HOST, "KUBERNETES_SERVICE_PORT": str(PORT)}
+        variables["KUBERNETES_SERVICE_HOST"] = self.runtime.hosts.family.gateway
+        variables["KUBERNETES_SERVICE_PORT"] = str(PORT)
         words = [re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], it)
                  for it in container["args"]]
         volumes = {it["name"]: self._volume(pod, it) for it in spec.get("volumes", [])}
@@ -185,7 +185,7 @@ class Kubelet(threading.Thread):
         condition = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}
         state = {"running": {}} if code is None else {"terminated": {"exitCode": code}}
         self.api("PATCH", f"{CORE}/pods/{name}/status", status={
-            "phase": phase, "conditions": [condition], "podIP": socket.gethostbyname(name),
+            "phase": phase, "conditions": [condition], "podIP": address_of(name),
             "containerStatuses": [{"name": container["name"], "ready": is_ready, "state": state}],
         })
         it.state = phase, is_ready, code

@@ -17,9 +17,14 @@ from kit.seeded import Node
 from packager.image import DATA_DIR, USER
 
 
+def address_of(host: str) -> str:
+    return str(socket.getaddrinfo(host, None)[0][4][0])
+
+
 def get(host: str, path: str, scheme: str = "HTTP") -> str:
     """Like a kubelet, it uses the pod's address and verifies no certificate."""
-    url = f"{scheme}://{socket.gethostbyname(host)}:9644{path}"
+    address = address_of(host)
+    url = f"{scheme}://{f'[{address}]' if ':' in address else address}:9644{path}"
     tls = ssl._create_unverified_context()
     with urllib.request.urlopen(url, timeout=5, context=tls) as response:
         return response.read().decode()
@@ -64,7 +69,7 @@ class Runtime:
         self.root, self.hosts = bundle / "rootfs", hosts
         self.process = json.loads((bundle / "config.json").read_text())["process"]
         self.bundles = bundle.parent
-        (self.bundles / "resolv.conf").write_text(f"nameserver {name_server.ADDRESS}\n")
+        (self.bundles / "resolv.conf").write_text(f"nameserver {hosts.family.gateway}\n")
         name_server.start(hosts)
 
     def _specification(self, member: Member, profile: Any) -> Any:

@@ -11,7 +11,7 @@ import pytest
 
 from deployment import secure_use, tools
 from deployment.kubelet import ZONES, secret
-from deployment.release import MANAGED, OUTSIDE, PODS, SECURE, STRICT, Release, producing
+from deployment.release import MANAGED, OUTSIDE, PODS, QUICK, SECURE, STRICT, Release, producing
 from deployment.runtime import get
 from kit.kubernetes import CORE, NAMESPACE, Api
 from kit.token_issuer import openssl
@@ -129,3 +129,22 @@ def test_an_open_cluster_survives_a_reinstall_and_a_new_volume(it: Release) -> N
                 it.api("DELETE", f"{claims}/data-highwater-0")
                 until(lambda claims=claims: "data-highwater-0" not in it.api.named(claims),
                       "the claim is gone")
+
+
+def test_a_cluster_from_helm_template_shrinks_only_by_command(it: Release) -> None:
+    def apply(replicas: int) -> None:
+        values = f"--set={QUICK},replicas={replicas}"
+        manifests = it.api.helm("template", "highwater", it.chart, values)
+        it.api.kubectl("apply", "--filename=-", stdin=manifests)
+        it.settle(replicas)
+
+    apply(4)
+    it.admin("topic", "create", "t", "--partitions=4")
+    it.admin("produce", "t", "--message=kept")
+    it.admin("cluster", "shrink", "--last-node=3", "--yes")
+    apply(3)
+    it.admin("cluster", "shrink", "--last-node=3", "--remove", "--yes")
+
+    secure_use.wait_until_healthy(it.admin)
+    assert it.admin("consume", "t", "--offset=:end") == "kept\n"
+    assert it.api.named(f"apis/batch/v1/namespaces/{NAMESPACE}/jobs") == {}

@@ -6,8 +6,6 @@ import yaml
 from deployment import network_policy, tools
 from deployment.network_policy import Source
 from deployment.release import SECURE, chart_at
-from kit import kubernetes
-from kit.hosts import Hosts
 from kit.kubernetes import NAMESPACE
 from packager import CHART
 from suite import needs
@@ -23,13 +21,6 @@ pytestmark = [
 POLICIES = f"apis/networking.k8s.io/v1/namespaces/{NAMESPACE}/networkpolicies"
 NEIGHBOR, STRANGER = Source({}), Source({}, "elsewhere")
 FOREVER = r"config.topic\.retention\.ms=-1"
-
-
-@pytest.fixture
-def api(directory):
-    Hosts()
-    with kubernetes.control_plane(directory, kubernetes.NEWEST) as api:
-        yield api
 
 
 def apply(api, name, values="", *flags, chart=CHART, code=0):

@@ -8,7 +8,7 @@ import pytest
 from deployment import tools
 from deployment.kubelet import DOMAIN
 from deployment.release import PAUSE_S, PODS, QUICK, SECURE, chart_at
-from kit import commands, kubernetes
+from kit import commands
 from kit.kubernetes import CORE
 from kit.waiting import until
 from packager import VERSION
@@ -18,10 +18,6 @@ pytestmark = [
     pytest.mark.gate, pytest.mark.xdist_group("chart"),
     pytest.mark.needs(tools.KUBERNETES, *tools.HOSTS, *tools.IMAGE, needs.OPENSSL),
 ]
-on_each_version = pytest.mark.parametrize("distribution", [
-    pytest.param(kubernetes.NEWEST, id="newest"),
-    pytest.param(kubernetes.OLDEST, id="oldest", marks=pytest.mark.needs(tools.OLDEST_KUBERNETES)),
-])
 
 UPDATER = "highwater-updater"
 LAST_CHART = needs.Commit(needs.LAST_RELEASE)
@@ -62,7 +58,7 @@ def claim_sizes(it):
             for name, claim in claims.items()}
 
 
-@on_each_version
+@tools.on_each_version
 @pytest.mark.needs(LAST_CHART)
 def test_an_upgrade_from_the_last_chart_stops_no_second_node(it, directory):
     install_last_chart(it, directory)

@@ -53,7 +53,7 @@ def test_wrong_values_are_rejected():
         f"{SECURE},external.firstNodePort=32766": "within 30000",
         f"{SECURE},external.firstNodePort=9095": "within 30000",
         f"{NODE_PORTS},external.sourceRanges={{10.0.0.0/8}}": "does not protect",
-        "networkPolicy.clients=everyone": "clients",
+        "networkPolicy.clients=everyone": "clients", "ipFamily=6": "ipFamily",
         "monitoring.enabled=true": "monitoring.namespace",
         f"{SECURE},hostNetwork=true,networkPolicy.clients=namespace": "no effect",
     }.items():
@@ -89,7 +89,7 @@ def test_all_pods_get_the_labels_the_digest_and_the_user():
     digest = "sha256:" + "0" * 64
     values = f"podLabels.team=trading,image.digest={digest},userId=1000700000"
     templates = pods(render(f"--set={values}"))
-    assert {"hw", "hw-updater", "hw-drain"} <= templates.keys()
+    assert templates.keys() == {"hw", "hw-updater"}
     for name, pod in templates.items():
         assert pod["metadata"]["labels"]["team"] == "trading", name
         assert pod["spec"]["containers"][0]["image"] == f"highwater:{VERSION}@{digest}", name
@@ -219,3 +219,17 @@ def test_every_version_of_external_dns_finds_the_name():
     annotations = render("--set", SECURE)["Service", "hw-0-outside"]["metadata"]["annotations"]
     names = {annotations[f"external-dns{it}.kubernetes.io/hostname"] for it in ("", ".alpha")}
     assert [name.partition(".")[0] for name in names] == ["hw-0"]
+
+
+@pytest.mark.parametrize("values", [
+    "replicas=1", SECURE, NODE_PORTS, r"config.listener\.OWN\.protocol=PLAINTEXT",
+])
+@pytest.mark.parametrize(("chosen", "family", "foreign"), [
+    ("", "IPv4", "[::]"), ("IPv4", "IPv4", "[::]"), ("IPv6", "IPv6", "0.0.0.0"),
+])
+def test_all_addresses_have_the_chosen_family(values, chosen, family, foreign):
+    """A kernel without IPv6 cannot listen on [::], so the default must not name it."""
+    objects = render(f"--set={values},ipFamily={chosen}")
+    assert foreign not in str(objects)
+    services = [it["spec"] for (kind, _), it in objects.items() if kind == "Service"]
+    assert {tuple(it["ipFamilies"]) for it in services} == {(family,)}

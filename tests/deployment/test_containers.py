@@ -23,9 +23,9 @@ import yaml
 from deployment import seccomp, secure_use, tools
 from deployment.runtime import Container, Member, Runtime, get
 from deployment.systemd_host import booted
-from kit import commands, environments, packages
+from kit import commands, environments, machine, packages
 from kit.binary import ROOT
-from kit.hosts import Hosts
+from kit.hosts import IPV4, Hosts
 from kit.seeded import Node, SeededCluster
 from kit.waiting import until
 from packager import COMPOSE, VERSION, archives, debian
@@ -36,6 +36,8 @@ pytestmark = pytest.mark.gate
 
 # The last node has the seccomp profile of a runtime, and the others have ours.
 LAST = 3
+# By default systemd gives a unit up after five starts in ten seconds.
+FAILED_STARTS = 8
 
 
 def cluster_of(
@@ -242,3 +244,26 @@ def test_secure_debian(built: archives.Build, directory: Path) -> None:
         for system in systems:
             assert system.shell("systemctl show highwater --value --property NRestarts") == "0\n"
             assert (system.root / "var/lib/highwater/superblock").exists()
+
+
+@pytest.mark.needs(*tools.HOSTS, *tools.DEBIAN)
+def test_systemd_outlasts_a_late_address(built: archives.Build, directory: Path) -> None:
+    os.environ["DPKG_DEB_COMPRESSOR_LEVEL"] = "0"
+    package, _ = debian.pack(built, directory, directory)
+
+    late = 200
+    address = f"{IPV4.address(late)}:9092"
+    with booted("n1", directory / "n1", Hosts(), package) as system:
+        def unit(name: str) -> str:
+            return system.shell(f"systemctl show highwater --value --property {name}").strip()
+
+        system.shell("dpkg --install highwater_*.deb\n"
+                     f"""echo 'listen = "{address}"' >> /etc/highwater/highwater.toml\n"""
+                     "systemctl start --no-block highwater")
+        until(lambda: int(unit("NRestarts")) >= FAILED_STARTS,
+              lambda: f"{FAILED_STARTS} restarts; the unit is {unit('ActiveState')}", 60, 0.5)
+        assert address in system.shell("journalctl --unit highwater")
+
+        machine.run("ip", "-n", "n1", *IPV4.assignment(late, "eth0"))
+        until(lambda: unit("ActiveState") == "active", "the node serves", 60, 0.5)
+        system.shell(f"highwater topic create t --bootstrap-server {address}")

@@ -3,6 +3,8 @@
 import sys
 from dataclasses import dataclass
 
+import pytest
+
 from kit import environments, kubernetes, packages
 from kit.binary import ROOT
 from packager.debian import SUITE
@@ -35,6 +37,10 @@ KUBERNETES, OLDEST_KUBERNETES = (
     Kubernetes(f"Helm and Kubernetes {it.version}", it.program("helm"), it)
     for it in (kubernetes.NEWEST, kubernetes.OLDEST)
 )
+on_each_version = pytest.mark.parametrize("distribution", [
+    pytest.param(kubernetes.NEWEST, id="newest"),
+    pytest.param(kubernetes.OLDEST, id="oldest", marks=pytest.mark.needs(OLDEST_KUBERNETES)),
+])
 COMPOSE_SCHEMA = ComposeSchema("the schema of Compose files", "compose")
 HOSTS = (needs.ROOT_USER, needs.PRIVATE_NETWORK, needs.IP)
 ARCHIVE = (Package("objcopy", "binutils"), Package("xz", "xz-utils"))

@@ -11,14 +11,13 @@ from pathlib import Path
 from typing import Any
 
 from kit import commands, packages
-from kit.hosts import SUBNET
+from kit.hosts import IPV4, IPV6, Family
 from kit.server import Server
 from kit.token_issuer import openssl
 
 PORT, NAMESPACE = 6443, "streaming"
 URL = f"https://127.0.0.1:{PORT}"
-# The address at which pods reach the API server.
-SERVICE_HOST = f"{SUBNET}.1"
+SERVICE_RANGES = {IPV4: "10.78.0.0/24", IPV6: "fd78::/112"}
 CORE = f"api/v1/namespaces/{NAMESPACE}"
 CONTROLLERS = ("statefulset,deployment,replicaset,job,serviceaccount,disruption,garbagecollector,"
                "pvc-protection")
@@ -75,6 +74,11 @@ class Api:
         helm = self.distribution.program("helm")
         return commands.output(helm, "--kubeconfig", self.file, *words, code=code, limit_s=400)
 
+    def kubectl(self, *words: object, stdin: str = "") -> str:
+        kubectl = self.distribution.program("kubectl")
+        cache = f"--cache-dir={self.file.with_name('kubectl-cache')}"
+        return str(commands.output(kubectl, "--kubeconfig", self.file, cache, *words, stdin=stdin))
+
     def define(self, group: str, kind: str) -> None:
         """A custom resource that accepts any content."""
         schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
@@ -87,7 +91,9 @@ class Api:
 
 
 @contextlib.contextmanager
-def control_plane(directory: Path, distribution: Distribution) -> Iterator[Api]:
+def control_plane(
+    directory: Path, distribution: Distribution, family: Family = IPV4
+) -> Iterator[Api]:
     """Its namespace enforces the Restricted pod security standard."""
     api = Api(directory, distribution)
     key, tokens = directory / "accounts.key", directory / "tokens"
@@ -104,9 +110,10 @@ def control_plane(directory: Path, distribution: Distribution) -> Iterator[Api]:
               "--advertise-client-urls=http://127.0.0.1:2379")
         server = start(
             "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", f"--cert-dir={directory}",
-            f"--advertise-address={SERVICE_HOST}", f"--token-auth-file={tokens}",
+            f"--advertise-address={family.gateway}", f"--token-auth-file={tokens}",
             f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}",
-            f"--service-account-issuer={URL}", "--service-cluster-ip-range=10.78.0.0/24",
+            f"--service-account-issuer={URL}",
+            f"--service-cluster-ip-range={SERVICE_RANGES[family]}",
             "--authorization-mode=RBAC", f"--feature-gates={distribution.feature_gates}")
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
         server.attempt(lambda: api("POST", "api/v1/namespaces",

@@ -19,6 +19,32 @@
 {{- .Values.replicas | default (include "highwater.installedReplicas" .) }}
 {{- end }}
 
+{{- /* The installed service's family. It is empty before the installation, and in `helm template`. */}}
+{{- define "highwater.installedFamily" }}
+{{- if not (hasKey .Release "installedService") }}
+{{- $_ := set .Release "installedService" (lookup "v1" "Service" .Release.Namespace .Release.Name) }}
+{{- end }}
+{{- dig "spec" "ipFamilies" (list "") .Release.installedService | first }}
+{{- end }}
+
+{{- define "highwater.ipFamily" }}
+{{- .Values.ipFamily | default (include "highwater.installedFamily" .) | default "IPv4" }}
+{{- end }}
+
+{{- /*
+Not empty if Helm itself applies the manifests. `helm template` prints hooks too, and kubectl would run
+them at once. The first revision needs its hooks for a later rollback, although nothing is installed yet.
+*/}}
+{{- define "highwater.runsHooks" }}
+{{- if include "highwater.installed" . | fromJson }}
+{{- /* `helm template --dry-run=server` sees the release, but renders an installation. */}}
+{{- if .Release.IsUpgrade }}true{{ end }}
+{{- else if lookup "batch/v1" "Job" .Release.Namespace "" }}
+{{- /* Even a list without items is an object, which only an API server returns. */}}
+{{- true }}
+{{- end }}
+{{- end }}
+
 {{- /*
 The volumes of a node as JSON, by name. Each has its `className`, its wanted `size`, and the `formerSize` of
 the installed release. `templateSize` is that of the first installation, since a claim template cannot change.

@@ -22,13 +22,13 @@ authorization_mode: enforce
 super_users: User:{{ .Values.security.admin }}
 ops_tls: true
 ops_login: true
-listener.SECURE.address: 0.0.0.0:9094
+listener.SECURE.address: {{ include "highwater.everywhere" (list . 9094) }}
 listener.SECURE.advertised: {{ $host }}
 listener.SECURE.protocol: SASL_SSL
 {{- else }}
 advertised: {{ $host }}:9092
 {{- if include "highwater.addsOnlyPlaintext" . }}
-listen: 0.0.0.0:9092
+listen: {{ include "highwater.everywhere" (list . 9092) }}
 {{- end }}
 {{- end }}
 {{- if hasKey (include "highwater.volumes" . | fromJson) "journal" }}
@@ -36,6 +36,25 @@ journal_dir: /var/lib/highwater-journal
 {{- end }}
 {{- if and .Values.external.enabled (not (include "highwater.hasNodePorts" .)) }}
 {{ include "highwater.outside" (list . "$(POD)" .Values.external.port) }}
+{{- end }}
+{{- end }}
+
+{{- /*
+A port on all addresses of a pod, in quotes. It takes the context and the port. [::] accepts IPv4 too, but a
+kernel without IPv6 rejects it. The pod's own address would shut out `kubectl port-forward`.
+*/}}
+{{- define "highwater.everywhere" }}
+{{- $host := eq (include "highwater.ipFamily" (first .)) "IPv6" | ternary "[::]" "0.0.0.0" }}
+{{- printf "%s:%d" $host (last .) | quote }}
+{{- end }}
+
+{{- /* The variables that replace defaults of the image. They rank below all settings. */}}
+{{- define "highwater.imageDefaults" }}
+# Each pod has a file of its own, so commands in the pod must not expect the image's.
+- {name: HIGHWATER_IMAGE_CONFIG, value: ""}
+{{- if eq (include "highwater.ipFamily" .) "IPv6" }}
+- {name: HIGHWATER_IMAGE_LISTEN, value: {{ include "highwater.everywhere" (list . 9092) }}}
+- {name: HIGHWATER_IMAGE_OPS_LISTEN, value: {{ include "highwater.everywhere" (list . 9644) }}}
 {{- end }}
 {{- end }}
 
@@ -62,7 +81,7 @@ that port off, but the service and the jobs use it.
 {{- /* The keys of the listener for clients outside. It takes the context, the pod's name and its port. */}}
 {{- define "highwater.outside" }}
 {{- $domain := required "external.enabled needs external.domain" (first .).Values.external.domain -}}
-listener.OUTSIDE.address: 0.0.0.0:9095
+listener.OUTSIDE.address: {{ include "highwater.everywhere" (list (first .) 9095) }}
 listener.OUTSIDE.advertised: {{ index . 1 }}.{{ $domain }}:{{ index . 2 }}
 listener.OUTSIDE.protocol: SASL_SSL
 {{- end }}

@@ -1,5 +1,6 @@
 {{- /* The secrets that the job mounts may not exist before the installation, which restarts no pod. */}}
-{{- if and (include "highwater.installed" . | fromJson) (not .Values.skipSettingsCheck) }}
+{{- $installed := include "highwater.installed" . | fromJson }}
+{{- if and $installed (include "highwater.runsHooks" .) (not .Values.skipSettingsCheck) }}
 {{- $pod := printf "%s-0" .Release.Name }}
 {{- $settings := include "highwater.settings" . | fromYaml }}
 {{- if include "highwater.hasNodePorts" . }}
@@ -37,7 +38,7 @@ spec:
             {{- include "highwater.arguments" (list . $settings) | trim | nindent 12 }}
           env:
             - {name: POD, value: {{ $pod }}}
-            - {name: HIGHWATER_IMAGE_CONFIG, value: ""}
+            {{- include "highwater.imageDefaults" . | trim | nindent 12 }}
             - {name: HIGHWATER_CORES, value: "{{ include "highwater.number" $cpu | float64 | ceil }}"}
             {{- range .Values.extraEnv }}
             - {{ toJson . }}

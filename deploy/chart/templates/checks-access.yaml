@@ -25,7 +25,8 @@
 {{- if eq .name "highwater" }}
 {{- range $key, $former := include "highwater.settingsOf" . | fromJson }}
 {{- /* These come and go with `external`, and with the named listeners of an open release. */}}
-{{- $isDerived := or (regexMatch "^listener_outside_(address|advertised|protocol)$" $key) (and (eq $key "listen") (eq $former.value "0.0.0.0:9092")) }}
+{{- $isOpenPort := and (eq $key "listen") (has $former.value (list "0.0.0.0:9092" "[::]:9092")) }}
+{{- $isDerived := or (regexMatch "^listener_outside_(address|advertised|protocol)$" $key) $isOpenPort }}
 {{- if and (regexMatch $protects $key) (not (hasKey $settings $key)) (not $isDerived) }}
 {{- $omitted = append $omitted $former.name }}
 {{- end }}

@@ -32,6 +32,11 @@
 {{- if ne $former $identity }}
 {{- fail (printf "the release has %s, and cannot change to %s; pass its values again" $former $identity) }}
 {{- end }}
+{{- $family := include "highwater.installedFamily" . }}
+{{- if and $family (ne $family (include "highwater.ipFamily" .)) }}
+{{- $remedy := "remove ipFamily, or uninstall the release, which keeps its data, and install it again" }}
+{{- fail (printf "the release uses %s, which cannot change while its nodes run; %s" $family $remedy) }}
+{{- end }}
 
 {{- /* The volumes of an uninstalled release may be those of more or fewer nodes than the default. */}}
 {{- if not (or $installed .Values.replicas) }}

@@ -60,8 +60,7 @@ spec:
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            # Each pod has a file of its own, so commands in the pod must not expect the image's.
-            - {name: HIGHWATER_IMAGE_CONFIG, value: ""}
+            {{- include "highwater.imageDefaults" . | trim | nindent 12 }}
             - name: HIGHWATER_CORES
               valueFrom: {resourceFieldRef: {resource: {{ include "highwater.cpuResource" . }}.cpu}}
             {{- if .Values.racks.fromZones }}

@@ -5,6 +5,8 @@ metadata:
   labels: {{- include "highwater.selector" . | nindent 4 }}
 spec:
   clusterIP: None
+  # A cluster without this family rejects the service. Otherwise the pods would just never be ready.
+  ipFamilies: [{{ include "highwater.ipFamily" . }}]
   # No node is ready before it has found the others.
   publishNotReadyAddresses: true
   selector: {{- include "highwater.selector" . | nindent 4 }}
@@ -27,6 +29,7 @@ metadata:
   annotations: {{ merge $host $external.annotations | toJson }}
 spec:
   type: {{ ternary "LoadBalancer" "NodePort" (empty $external.firstNodePort) }}
+  ipFamilies: [{{ include "highwater.ipFamily" $ }}]
   # ACLs, quotas and the audit log then see the client's address.
   externalTrafficPolicy: Local
   # A node that catches up on one partition may lead others.

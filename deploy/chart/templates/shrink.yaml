@@ -1,6 +1,6 @@
 {{- /* Helm does not render a rollback again, so every rollback runs these jobs. */}}
 {{- $shrinks := gt (int (include "highwater.installedReplicas" .)) (int (include "highwater.replicas" .)) }}
-{{- if gt (int (include "highwater.replicas" .)) 1 }}
+{{- if and (gt (int (include "highwater.replicas" .)) 1) (include "highwater.runsHooks" .) }}
 {{- range $step, $when := dict "drain" "pre" "remove" "post" }}
 ---
 apiVersion: batch/v1
