@@ -31,21 +31,32 @@ def test_a_setting_counts_in_every_place_and_the_nearest_wins(args: Namespace) -
         (shell.directory / "c").write_bytes(text.encode())
         (shell.directory / "u").write_text("isolation.level=read_uncommitted\n")
         shell.run("highwater profile create p -b $HIGHWATER_BOOTSTRAP_SERVER --command-config=~/c")
-        for flags in ("-F c", "--command-config c", "--profile p", "--command-config u -F c"):
+        for flags in ("-F c", "--command-config c", "--profile p", "--command-config u -F c", ""):
             assert shell.run(f"highwater consume t -o :end {flags}") == ("first\n", ""), flags
-        for flags in ("", "--profile p -F u", "-F c -X isolation.level=read_uncommitted"):
+        for flags in ("-F u", "--profile p -F u", "-F c -X isolation.level=read_uncommitted"):
             assert shell.output(f"highwater consume t -o :end {flags}") == "first\naborted\n", flags
 
 
 def test_an_unknown_key_gets_a_suggestion(args: Namespace) -> None:
     with on_a_node(args) as (shell, _):
-        shell.run("highwater topic create t && echo akcs=all > f")
+        shell.run("highwater topic create t && printf 'akcs=all\\nlinger.ms=1' > f")
         for flags, code in (("-F f", 2), ("-X akcs=all", 2), ("--command-config f", 0)):
             said = shell.run(f"highwater produce t -m a {flags}", code)[1]
             assert "did you mean acks?" in said, (flags, said)
         for key in ("sasl.password", "ssl.key.password"):
             said = shell.run(f"highwater produce t -m a -X {key}=hunter", 2)[1]
             assert key in said and "hunter" not in said, said
+
+
+def test_a_file_without_a_known_setting_stops_the_command(args: Namespace) -> None:
+    with on_a_node(args) as (shell, _):
+        shell.run("highwater topic create t")
+        (shell.directory / "empty").write_text("")
+        (shell.directory / "foreign").write_text("version: 7\nbrokers:\n  - staging:9092\n")
+        for name in ("empty", "foreign"):
+            for command in ("topic delete t --yes --command-config", "produce t -m a -F"):
+                assert "has no setting" in shell.run(f"highwater {command} {name}", 2)[1]
+        shell.run("highwater topic describe t")
 
 
 def test_a_command_does_not_act_as_the_application_of_a_file(args: Namespace) -> None:
@@ -57,7 +68,7 @@ def test_a_command_does_not_act_as_the_application_of_a_file(args: Namespace) ->
         for flags in ("-F java", "-F spring", "--command-config java"):
             said = shell.run(f"highwater produce t -m a {flags}")[1]
             assert "pass --transactional-id" in said, (flags, said)
-        for flags in ("-F java", "-F spring", "--command-config plain"):
+        for flags in ("-F java", "-F spring", "-F plain", "--command-config plain"):
             out, said = shell.run(f"highwater consume t -o :1 {flags}")
             assert out == "a\n" and "pass --group" in said, (flags, out, said)
         assert "billing" not in shell.output("highwater group list; highwater transaction list")
@@ -65,8 +76,7 @@ def test_a_command_does_not_act_as_the_application_of_a_file(args: Namespace) ->
         read = "highwater consume t --from-beginning -e"
         assert "pass --instance-id" in shell.run(f"{read} -F java --group other")[1]
         assert shell.output(f"{read} --group billing -X enable.auto.commit=false") == "a\n" * 3
-        out, said = shell.run(f"{read} -F plain")
-        assert out == "a\n" * 3 and "will join this group" in said, (out, said)
+        assert shell.output(f"{read} -X group.id=billing") == "a\n" * 3
         shell.run(f"{read} --group billing", 3)
 
 

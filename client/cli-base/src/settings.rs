@@ -56,25 +56,11 @@ const IDENTITIES: [Identity; 3] = [
         effect: "fence any other member with this id",
     },
 ];
-/// Keys that are applied, and yet show that a file was written for an application.
-const APPLICATION_KEYS: [&str; 3] = [
-    "enable.auto.commit",
-    "auto.commit.interval.ms",
-    "partition.assignment.strategy",
-];
 
-/// Removes the identities from a file unless it `may_keep` them. Returns a warning for each that the
-/// arguments do not override.
-fn guard_identities(
-    file: &mut Source,
-    may_keep: bool,
-    arguments: &Source,
-    role: Role,
-) -> Vec<String> {
-    let has_group = arguments
-        .get("group.id")
-        .or(file.get("group.id").filter(|_| may_keep));
-    let is_member = has_group.is_some_and(|it| !it.is_empty());
+/// Removes the identities from a file, because nothing shows that no application uses it. Returns a warning
+/// for each that the arguments do not override.
+fn remove_identities(file: &mut Source, arguments: &Source, role: Role) -> Vec<String> {
+    let is_member = arguments.get("group.id").is_some_and(|it| !it.is_empty());
     let mut warnings = Vec::new();
     for Identity {
         key, flag, effect, ..
@@ -82,16 +68,12 @@ fn guard_identities(
     {
         let counts = arguments.get(key).is_none() && (is_member || *key != "group.instance.id");
         if let Some(value) = file.get(key).filter(|it| counts && !it.is_empty()) {
-            let setting = format!("{}: {key} is {value:?}", file.name());
-            warnings.push(if may_keep {
-                format!("{setting}, so this command will {effect}; -X {key}= prevents that")
-            } else {
-                format!("{setting}; skipped, because it would {effect}; pass {flag} to do that")
-            });
+            warnings.push(format!(
+                "{}: {key} is {value:?}; skipped, because it would {effect}; pass {flag} to do that",
+                file.name()
+            ));
         }
-        if !may_keep {
-            file.remove(key);
-        }
+        file.remove(key);
     }
     warnings
 }
@@ -137,6 +119,7 @@ impl SettingArguments {
             .as_deref()
             .map(|path| Source::file(path, role));
         let mut file = file.transpose()?;
+        file.iter().try_for_each(Source::require_known_key)?;
         let mut connect = self.connect.clone();
         if connect.bootstrap_server.is_none() && connect.profile.is_none() {
             let mut sources = std::iter::once(&arguments).chain(&file);
@@ -147,13 +130,8 @@ impl SettingArguments {
         let (address, mut common) = connect.resolve(role)?;
 
         let mut warnings = Vec::new();
-        if let Some(common) = &mut common {
-            warnings.extend(guard_identities(common, false, &arguments, role));
-        }
-        if let Some(file) = &mut file {
-            let is_of_application = file.is_for_another_client()
-                || APPLICATION_KEYS.iter().any(|key| file.get(key).is_some());
-            warnings.extend(guard_identities(file, !is_of_application, &arguments, role));
+        for source in common.iter_mut().chain(&mut file) {
+            warnings.extend(remove_identities(source, &arguments, role));
         }
         let sources = Vec::from_iter(common.into_iter().chain(file).chain([arguments]));
         let settings = configure(role, address, &sources)?;

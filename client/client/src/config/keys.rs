@@ -13,12 +13,22 @@ const LIKENESS_MIN: f64 = 0.7;
 const KEY_BYTES_MAX: usize = 64;
 
 /// Which clients a key concerns.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     All,
     Only(Role),
     /// A consumer with a `group.id`.
     Member,
+}
+
+impl Scope {
+    pub fn includes(self, role: Role, is_member: bool) -> bool {
+        match self {
+            Scope::All => true,
+            Scope::Only(only) => only == role,
+            Scope::Member => role == Role::Consumer && is_member,
+        }
+    }
 }
 
 const ALL: Scope = Scope::All;
@@ -34,6 +44,13 @@ pub(super) struct Row {
     pub apply: Apply,
 }
 
+impl Row {
+    /// Of two keys in one source that set the same thing, the one with the higher position wins.
+    pub fn position(&self) -> Option<usize> {
+        APPLIED.iter().position(|row| row.names == self.names)
+    }
+}
+
 const fn row(names: &'static [&'static str], scope: Scope, apply: Apply) -> Row {
     Row {
         names,
@@ -42,7 +59,7 @@ const fn row(names: &'static [&'static str], scope: Scope, apply: Apply) -> Row 
     }
 }
 
-/// The keys that change a [`Config`].
+/// The keys that change a [`Config`], in the order in which those of one source are applied.
 pub(super) const APPLIED: &[Row] = &[
     row(
         &["bootstrap.servers", "metadata.broker.list"],
@@ -59,13 +76,17 @@ pub(super) const APPLIED: &[Row] = &[
         set(&mut it.request_timeout_ms, number(text, 1)?)
     }),
     row(&["default.api.timeout.ms"], ALL, |it, text| {
-        set(&mut it.call_timeout_ms, number(text, 1)?)
+        it.call_timeout_ms = number(text, 1)?;
+        set(&mut it.call_limit_ms, Some(it.call_timeout_ms))
     }),
     row(&["request.timeout.ms"], ALL, values::request_timeout),
+    row(&["enable.idempotence"], PRODUCER, values::idempotence),
     row(&["acks", "request.required.acks"], PRODUCER, |it, text| {
         set(&mut it.producer.acks, named(text, &ACKS)?)
     }),
-    row(&["enable.idempotence"], PRODUCER, values::idempotence),
+    row(&["enable.gapless.guarantee"], PRODUCER, |it, text| {
+        set(&mut it.producer.is_gapless, truth(text)?)
+    }),
     row(
         &["compression.type", "compression.codec"],
         PRODUCER,
@@ -101,6 +122,11 @@ pub(super) const APPLIED: &[Row] = &[
         &["delivery.timeout.ms", "message.timeout.ms"],
         PRODUCER,
         values::delivery_timeout,
+    ),
+    row(
+        &["retries", "message.send.max.retries"],
+        PRODUCER,
+        |it, text| set(&mut it.producer.may_duplicate, number::<i32>(text, 0)? > 0),
     ),
     row(&["partitioner"], PRODUCER, values::partitioner),
     row(&["transactional.id"], PRODUCER, |it, text| {
@@ -159,6 +185,7 @@ pub(super) const APPLIED: &[Row] = &[
         MEMBER,
         values::commit_interval,
     ),
+    row(&["enable.auto.offset.store"], MEMBER, values::offset_store),
     row(&["session.timeout.ms"], MEMBER, |it, text| {
         set(&mut it.group.session_timeout_ms, number(text, 1)?)
     }),
@@ -168,9 +195,12 @@ pub(super) const APPLIED: &[Row] = &[
     row(&["max.poll.interval.ms"], MEMBER, |it, text| {
         set(&mut it.group.poll_interval_max_ms, number(text, 1)?)
     }),
-    row(&["metadata.max.age.ms"], MEMBER, |it, text| {
-        set(&mut it.group.metadata_interval_ms, number(text, 1)?)
-    }),
+    row(&["metadata.max.age.ms"], ALL, values::metadata_age),
+    row(
+        &["topic.metadata.refresh.interval.ms"],
+        ALL,
+        values::refresh_interval,
+    ),
 ];
 
 /// The keys that matter, and that this client can honour for some values only.
@@ -183,15 +213,19 @@ const CHECKED: &[Row] = &[
         unsupported(truth(text)?)
     }),
     row(
-        &["retries", "message.send.max.retries"],
-        PRODUCER,
-        values::retries,
-    ),
-    row(
         &["transaction.two.phase.commit.enable"],
         PRODUCER,
         |_, text| unsupported(truth(text)?),
     ),
+    row(&["queuing.strategy"], PRODUCER, |_, text| {
+        named(text, &[("fifo", ())])
+    }),
+    row(&["group.protocol.type"], MEMBER, |_, text| {
+        named(text, &[("consumer", ())])
+    }),
+    row(&["offset.store.method"], MEMBER, |_, text| {
+        named(text, &[("broker", ())])
+    }),
     row(&["topic.blacklist"], CONSUMER, |_, text| {
         unsupported(!text.is_empty())
     }),
@@ -199,7 +233,7 @@ const CHECKED: &[Row] = &[
 
 /// The keys that change neither which records are read or written, nor where: tuning, logging, the
 /// application's own serializers, and checks that this client always makes.
-const IGNORED: &str = include_str!("ignored_keys.txt");
+pub(super) const IGNORED: &str = include_str!("ignored_keys.txt");
 
 pub(super) enum Key {
     General(&'static Row),
@@ -209,7 +243,7 @@ pub(super) enum Key {
 }
 
 /// librdkafka also takes the settings of topics with this prefix.
-fn without_topic(key: &str) -> &str {
+pub(super) fn without_topic(key: &str) -> &str {
     key.strip_prefix("topic.").unwrap_or(key)
 }
 

@@ -1,3 +1,6 @@
+mod applications;
+mod every_key;
+
 use highwater_base::prng::Prng;
 
 use super::*;
@@ -226,17 +229,19 @@ fn a_misspelt_security_key_is_never_just_a_warning() {
             Role::Admin,
         )
     };
-    let warnings = lenient("isolation.levle=read_committed").unwrap().warnings;
+    let warnings = lenient("acks=1\nisolation.levle=read_committed")
+        .unwrap()
+        .warnings;
     assert!(
         warnings[0].ends_with("did you mean isolation.level?"),
         "{warnings:?}"
     );
     for text in [
-        "securty.protocol=SSL",
-        "SECURITY_PROTOCOL=SSL",
-        "\u{200b}security.protocol=SSL",
-        "ssl.unheard.of=1",
-        "spring.application.name=a\nsecurity.protocl=SSL",
+        "acks=1\nsecurty.protocol=SSL",
+        "acks=1\nSECURITY_PROTOCOL=SSL",
+        "acks=1\n\u{200b}security.protocol=SSL",
+        "acks=1\nssl.unheard.of=1",
+        "acks=1\nspring.application.name=a\nsecurity.protocl=SSL",
     ] {
         assert!(lenient(text).is_err(), "{text}");
     }

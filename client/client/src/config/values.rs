@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Config, Role};
+use super::Config;
+use super::dialect::Dialect;
 use crate::calls::OffsetSpec;
 use crate::driver::GroupProtocol;
 use crate::group::assignor::Assignor;
@@ -11,6 +12,7 @@ use crate::producer::Acks;
 use crate::{Codec, Isolation};
 
 pub(crate) const COMMIT_INTERVAL_MS: u64 = 1_000;
+pub(super) const RESETS_ALLOWED: &str = "allowed are earliest, latest, and outside a group none";
 pub(super) const ACKS: [(&str, Acks); 4] = [
     ("0", Acks::None),
     ("1", Acks::Leader),
@@ -118,7 +120,7 @@ pub(super) fn offset_reset(config: &mut Config, text: &str) -> Applied {
         "earliest" | "beginning" | "smallest" => Some(OffsetSpec::Beginning),
         "latest" | "end" | "largest" => Some(OffsetSpec::End),
         "none" | "error" if config.group.group.is_empty() => None,
-        _ => return Err("allowed are earliest, latest, and outside a group none".into()),
+        _ => return Err(RESETS_ALLOWED.into()),
     };
     config.start = config.consumer.out_of_range.unwrap_or(OffsetSpec::End);
     Ok(())
@@ -155,21 +157,30 @@ pub(super) fn assignors(config: &mut Config, text: &str) -> Applied {
     set(&mut config.group.assignors, known)
 }
 
-pub(super) fn retries(config: &mut Config, text: &str) -> Applied {
-    if number::<i32>(text, 0)? == 0 {
-        let warning = "retries=0 has no effect: records are retried until delivery.timeout.ms";
-        config.warnings.push(warning.into());
+/// A producer sends this timeout to the broker. Java's clients also wait so long for any response, for
+/// which librdkafka has `socket.timeout.ms`.
+pub(super) fn request_timeout(config: &mut Config, text: &str) -> Applied {
+    config.producer.request_timeout_ms = number(text, 1)?;
+    if config.dialect == Dialect::Java {
+        config.request_timeout_ms = config.producer.request_timeout_ms;
     }
     Ok(())
 }
 
-/// A producer sends this timeout to the broker; other clients wait so long for a response.
-pub(super) fn request_timeout(config: &mut Config, text: &str) -> Applied {
-    let place = match config.role {
-        Role::Producer => &mut config.producer.request_timeout_ms,
-        Role::Admin | Role::Consumer => &mut config.request_timeout_ms,
-    };
-    set(place, number(text, 1)?)
+pub(super) fn metadata_age(config: &mut Config, text: &str) -> Applied {
+    config.metadata_age_ms_max = number(text, 1)?;
+    set(
+        &mut config.group.metadata_interval_ms,
+        config.metadata_age_ms_max,
+    )
+}
+
+/// To librdkafka, -1 and 0 mean that metadata is renewed only after an error.
+pub(super) fn refresh_interval(config: &mut Config, text: &str) -> Applied {
+    match number::<i32>(text, -1)? {
+        ..=0 => metadata_age(config, &i32::MAX.to_string()),
+        _ => metadata_age(config, text),
+    }
 }
 
 /// With `acks=all` a producer always is idempotent, and without it none is.
@@ -207,8 +218,18 @@ pub(super) fn auto_commit(config: &mut Config, text: &str) -> Applied {
     )
 }
 
+/// To librdkafka, 0 means no automatic commits.
 pub(super) fn commit_interval(config: &mut Config, text: &str) -> Applied {
-    let interval_ms = number(text, 0)?;
-    config.commit_interval_ms = config.commit_interval_ms.and(Some(interval_ms));
+    let interval_ms = Some(number(text, 0)?);
+    let interval_ms = interval_ms.filter(|ms| *ms > 0 || config.dialect == Dialect::Java);
+    config.commit_interval_ms = config.commit_interval_ms.and(interval_ms);
+    Ok(())
+}
+
+/// With `false`, only offsets that the application names may be committed, which here takes `commit`.
+pub(super) fn offset_store(config: &mut Config, text: &str) -> Applied {
+    if !truth(text)? {
+        config.commit_interval_ms = None;
+    }
     Ok(())
 }
