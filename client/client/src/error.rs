@@ -3,7 +3,15 @@
 //! One error type for the whole crate: programs decide by [`ClientError::kind`], people read
 //! the sentence.
 
+mod actions;
+mod setback;
+
 use highwater_base::ErrorCode;
+
+pub(crate) use self::actions::{Action, Request, action};
+#[cfg(test)]
+pub(crate) use self::setback::{BACKOFF_MAX_MS, REPORT_MS};
+pub(crate) use self::setback::{BACKOFF_MIN_MS, Setback};
 
 /// An operation that did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -255,8 +263,8 @@ fn remedy(code: ErrorCode, detail: Option<&str>) -> String {
         }
         ErrorCode::GroupIdNotFound => "; `highwater group list` shows what exists",
         ErrorCode::UnstableOffsetCommit => {
-            "; a later commit may be lost with part of __consumer_offsets: `highwater group \
-             accept-loss` shows the surviving commits"
+            "; wait for the transaction that has it. If none is open, a later commit may be lost with part \
+             of __consumer_offsets: `highwater group accept-loss` shows the surviving commits"
         }
         ErrorCode::GroupMaxSizeReached => {
             "; run fewer members or raise group_members_max of the broker"

@@ -11,6 +11,7 @@ use crate::error::ClientError;
 
 /// How keys are spread over the partitions of a topic. All writers of a topic have to agree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Partitioner {
     /// As Kafka's Java client, and librdkafka's `murmur2_random`: MurmurHash2, sign bit cleared.
     #[default]

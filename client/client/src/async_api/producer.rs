@@ -62,7 +62,8 @@ impl ProducerBuilder {
         self
     }
 
-    /// The largest batch before compression: `batch.size`. The default is 1,000,000.
+    /// The largest batch before compression: `batch.size`. The default is 1,000,000. The producer splits
+    /// a batch that its topic finds too large, and keeps later ones smaller.
     pub fn batch_bytes(mut self, bytes: usize) -> Self {
         self.settings.batch_bytes_max = bytes;
         self
@@ -87,6 +88,13 @@ impl ProducerBuilder {
         self
     }
 
+    /// Stops the producer at the first record that fails, so that no partition stores a record after it:
+    /// `enable.gapless.guarantee`. All later records then fail. It needs `acks=all`.
+    pub fn gapless(mut self) -> Self {
+        self.settings.is_gapless = true;
+        self
+    }
+
     /// How keys map to partitions. The default is that of Java's client.
     pub fn partitioner(mut self, partitioner: Partitioner) -> Self {
         self.settings.partitioner = partitioner;
@@ -102,8 +110,10 @@ impl ProducerBuilder {
     /// Starts a producer without transactions. Safe to cancel.
     ///
     /// # Errors
-    /// The client's settings have a `transactional.id`, or its thread has ended.
+    /// The client's settings have a `transactional.id` or one that cannot be honoured, or its thread has
+    /// ended.
     pub async fn build(self) -> Result<Producer, ClientError> {
+        self.client.config.check_producer()?;
         if !self.transaction.id.is_empty() {
             return Err(ClientError::Usage(
                 "transactional.id is set; use `transactional` instead of `build`".to_owned(),
@@ -116,9 +126,20 @@ impl ProducerBuilder {
     /// Starts a producer of transactions, and fences earlier ones with the same `transactional.id`.
     /// If this is cancelled, they may be fenced all the same.
     ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(client: Client) -> Result<(), ClientError> {
+    /// let mut producer = client.producer().transactional("transfers-1").await?;
+    /// producer.send("debits", "7").await?;
+    /// producer.send("credits", "7").await?;
+    /// producer.commit().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The settings are invalid, or the coordinator cannot be reached.
     pub async fn transactional(mut self, id: &str) -> Result<TransactionalProducer, ClientError> {
+        self.client.config.check_producer()?;
         self.transaction.id = id.to_owned();
         TransactionalProducer::start(&self.client, self.transaction, self.settings).await
     }
@@ -135,6 +156,14 @@ impl Producer {
     ///
     /// Safe to cancel: the record is then not sent.
     ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(producer: Producer) -> Result<(), ClientError> {
+    /// let delivery = producer.send("orders", Record::new("paid").key("customer-7")).await?;
+    /// println!("stored at {:?}", delivery.await?.offset);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The client's thread has ended. All other errors come from the [`Delivery`].
     pub async fn send(
@@ -149,6 +178,16 @@ impl Producer {
     ///
     /// Safe to cancel.
     ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(producer: Producer) -> Result<(), ClientError> {
+    /// let first = producer.send("orders", "placed").await?;
+    /// let second = producer.send("orders", "paid").await?;
+    /// producer.flush().await?;
+    /// first.await.and(second.await)?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The client's thread has ended.
     pub async fn flush(&self) -> Result<(), ClientError> {
@@ -161,6 +200,15 @@ impl Producer {
     /// If another writer gets in between, they fail with `OffsetOutOfRange` until the next call.
     ///
     /// If this is cancelled, the condition may be set all the same.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(client: Client, producer: Producer) -> Result<(), ClientError> {
+    /// let ends = client.offsets("ledger", OffsetSpec::End).await?;
+    /// producer.expect_offset("ledger", 0, ends[&0]).await?;
+    /// producer.send("ledger", Record::new("entry").partition(0)).await?.await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The partition does not exist or has undelivered records, or `acks` is not all.

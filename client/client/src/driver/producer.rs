@@ -2,6 +2,7 @@
 
 #[cfg(feature = "polling")]
 pub(super) mod claim;
+mod silence;
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -10,8 +11,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_base::Now;
+use highwater_base::mutants::mutant;
+use highwater_base::time::earliest;
 use highwater_wire::ApiKey;
 
+use self::silence::Silence;
 use super::client::{Client, Source};
 use super::delivery::{Awaited, Delivered, DeliveryFuture};
 use super::in_flight::{InFlight, Outcome, TICK_NS};
@@ -28,8 +32,6 @@ use crate::record::RecordToSend;
 const ANSWER_GRACE_MS: u64 = 5_000;
 /// How long the sender sleeps when nothing wakes it earlier.
 const IDLE_MS: u64 = 1_000;
-/// How often metadata is renewed without a failure, to find added partitions. Stock clients do the same.
-const METADATA_AGE_MS: u64 = 300_000;
 
 /// A running producer. Clones share it; it ends with the last one.
 #[derive(Clone)]
@@ -99,7 +101,10 @@ impl<R: Runtime> ProducerHandle<R> {
         self
     }
 
-    fn spawn(client: &Client<R>, settings: ProducerSettings, on_delivery: OnDelivery) -> Self {
+    fn spawn(client: &Client<R>, mut settings: ProducerSettings, on_delivery: OnDelivery) -> Self {
+        if settings.sticky_start == ProducerSettings::RANDOM_START && !mutant("U49") {
+            settings.sticky_start = R::unique_bits() as u32;
+        }
         let shared = Rc::new(Shared {
             client: client.clone(),
             core: RefCell::new(Producer::new(settings)),
@@ -125,8 +130,7 @@ impl<R: Runtime> ProducerHandle<R> {
     /// # Errors
     /// The topic or partition does not exist, or the record is too large.
     pub async fn send(&self, topic: &str, record: &RecordToSend<'_>) -> Result<u64, ClientError> {
-        self.when_ready(topic, || self.try_send(topic, record))
-            .await
+        self.when_ready(topic, || self.queue(topic, record)).await
     }
 
     /// The same for a whole batch; returns the tokens of its records.
@@ -158,30 +162,60 @@ impl<R: Runtime> ProducerHandle<R> {
         topic: &str,
         attempt: impl Fn() -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let mut has_renewed = false;
-        loop {
+        let (client, mut has_renewed) = (&self.shared.client, false);
+        let error = loop {
             let seen = self.shared.delivered.seen();
             match attempt() {
+                Ok(queued) => return Ok(queued),
+                Err(ClientError::BufferFull { .. }) => {
+                    self.shared.delivered.changed_since(seen).await;
+                }
                 // The topic may have grown.
                 Err(ClientError::UnknownPartition { .. }) if !has_renewed => {
                     has_renewed = true;
                     // If this fails, the next attempt returns the first one's error.
                     drop(
-                        self.shared
-                            .client
-                            .refresh(Some(vec![topic.to_owned()]))
+                        self.in_time(client.refresh(Some(vec![topic.to_owned()])))
                             .await,
                     );
                 }
-                Err(ClientError::UnknownTopic { .. }) => {
-                    self.shared.client.topic_partitions(topic).await?;
+                Err(ClientError::Broker { .. }) if mutant("U50") => return attempt(),
+                // An error that the metadata has kept for the topic, such as a denial, may have passed.
+                Err(
+                    ClientError::UnknownTopic { .. }
+                    | ClientError::Broker { .. }
+                    | ClientError::UnknownCode { .. },
+                ) => {
+                    if let Err(error) = self.in_time(client.topic_partitions(topic)).await {
+                        break error;
+                    }
                 }
-                Err(ClientError::BufferFull { .. }) => {
-                    self.shared.delivered.changed_since(seen).await;
-                }
-                settled => return settled,
+                Err(error) => break error,
             }
-        }
+        };
+        self.handle_rejection(&error);
+        Err(error)
+    }
+
+    /// Limits the look-up that a record waits for to its delivery timeout.
+    fn in_time<T>(
+        &self,
+        look_up: impl Future<Output = Result<T, ClientError>>,
+    ) -> impl Future<Output = Result<T, ClientError>> {
+        let timeout_ms = self.with_core(|it| it.settings().delivery_timeout_ms);
+        // The box keeps this rare and large future out of that of every `send`.
+        Box::pin(async move {
+            let found = R::timeout(Duration::from_millis(timeout_ms), look_up).await;
+            found.unwrap_or(Err(ClientError::Timeout {
+                what: "the look-up of the topic",
+                timeout_ms,
+            }))
+        })
+    }
+
+    /// See [`Producer::handle_rejection`].
+    pub(crate) fn handle_rejection(&self, error: &ClientError) {
+        self.with_core(|it| it.handle_rejection(error));
     }
 
     /// Queues a record if there is room and the topic is known.
@@ -189,6 +223,26 @@ impl<R: Runtime> ProducerHandle<R> {
     /// # Errors
     /// See [`Producer::send`].
     pub fn try_send(&self, topic: &str, record: &RecordToSend<'_>) -> Result<u64, ClientError> {
+        self.queue(topic, record).inspect_err(|error| {
+            if is_rejection(error) {
+                self.handle_rejection(error);
+            }
+        })
+    }
+
+    /// For a caller that needs to know a record's partition first; see [`Producer::choose_partition`].
+    ///
+    /// # Errors
+    /// The topic is unknown.
+    pub fn choose_partition(&self, topic: &str, bytes: usize) -> Result<i32, ClientError> {
+        let (now, metadata) = (
+            self.shared.client.now(),
+            self.shared.client.inner.metadata.borrow(),
+        );
+        self.with_core(|it| it.choose_partition(now, &metadata, topic, bytes))
+    }
+
+    fn queue(&self, topic: &str, record: &RecordToSend<'_>) -> Result<u64, ClientError> {
         let token = self.shared.token_next.get();
         let now = self.shared.client.now();
         let metadata = self.shared.client.inner.metadata.borrow();
@@ -283,13 +337,21 @@ impl<R: Runtime> ProducerHandle<R> {
     }
 }
 
+/// Whether a call that does not wait has rejected a record, rather than told its caller to try again.
+fn is_rejection(error: &ClientError) -> bool {
+    !matches!(
+        error,
+        ClientError::BufferFull { .. } | ClientError::UnknownTopic { .. }
+    )
+}
+
 /// What the client learns may let something be sent.
 async fn forward_changes<R: Runtime>(shared: Rc<Shared<R>>) {
-    let mut renew_at_ns = shared.client.now().plus_ms(METADATA_AGE_MS);
+    let mut renew_at_ns = shared.client.metadata_deadline_ns();
     while !shared.ended.get() {
         let now = shared.client.now();
         if now.reached(renew_at_ns) {
-            renew_at_ns = now.plus_ms(METADATA_AGE_MS);
+            renew_at_ns = shared.client.metadata_deadline_ns();
             shared.core.borrow_mut().want_all_metadata();
         }
 
@@ -301,31 +363,31 @@ async fn forward_changes<R: Runtime>(shared: Rc<Shared<R>>) {
 }
 
 async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
-    let timeout_ms = shared.core.borrow().settings().request_timeout_ms + ANSWER_GRACE_MS;
-    let mut in_flight = InFlight::new("Produce", timeout_ms);
+    let settings = shared.core.borrow().settings().clone();
+    let mut silence = Silence::new(settings.request_timeout_ms + ANSWER_GRACE_MS);
+    // All records of an older request have timed out, so later ones are better off on a new connection.
+    let mut in_flight = InFlight::new("Produce", settings.delivery_timeout_ms.max(ANSWER_GRACE_MS));
     let (mut timer, mut timer_at_ns) = (pin!(None), None);
     loop {
         let seen = shared.work.seen();
         let now = shared.client.now();
         while let Some((plan, link, outcome)) = in_flight.pop(now) {
             settle(&shared, now, plan, &link, outcome);
+            let throttled_until_ns = shared.core.borrow().throttled_until_ns(now, plan.broker);
+            silence.finished(now, plan.broker, throttled_until_ns);
         }
+        close_overdue(&shared, now, &silence);
         shared.core.borrow_mut().handle_timeouts_if_due(now);
         if shared.core.borrow_mut().poll_identity(now) {
             R::spawn(identify(Rc::clone(&shared)));
         }
         while let Some(plan) = next_plan(&shared) {
             match send_plan(&shared, plan) {
-                Ok(answer) => in_flight.push(now, plan, answer),
-                Err(error) => {
-                    shared
-                        .core
-                        .borrow_mut()
-                        .handle_unsendable(now, plan.request, &error);
-                    shared
-                        .client
-                        .note::<()>(Source::Broker(plan.broker), &Err(error));
+                Ok(answer) => {
+                    in_flight.push(now, plan, answer);
+                    silence.sent(now, plan.broker);
                 }
+                Err(error) => unsendable(&shared, now, plan, error),
             }
         }
         if let Some(call) = shared.core.borrow_mut().poll_addition() {
@@ -338,6 +400,7 @@ async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
             return;
         }
         let deadline_ns = shared.core.borrow().next_deadline_ns(now);
+        let deadline_ns = earliest([deadline_ns, silence.next_deadline_ns()]);
         let changed = shared.work.changed_since(seen);
         // The runtime's timer may be two ticks late, so the fine one takes over before that.
         let lingers = !shared.core.borrow().settings().linger.is_zero();
@@ -363,6 +426,30 @@ async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
             timer_at_ns = None;
         }
     }
+}
+
+/// Closing a link fails its requests, whose batches are then sent again.
+fn close_overdue<R: Runtime>(shared: &Shared<R>, now: Now, silence: &Silence) {
+    let overdue = silence.overdue(now);
+    for link in overdue.filter_map(|broker| shared.client.open_link(broker)) {
+        link.close(ClientError::Timeout {
+            what: "Produce",
+            timeout_ms: silence.timeout_ms,
+        });
+    }
+}
+
+fn unsendable<R: Runtime>(
+    shared: &Shared<R>,
+    now: Now,
+    plan: ProduceRequestPlan,
+    error: ClientError,
+) {
+    let mut core = shared.core.borrow_mut();
+    core.handle_unsendable(now, plan.request, &error);
+    shared
+        .client
+        .note::<()>(Source::Broker(plan.broker), &Err(error));
 }
 
 fn next_plan<R: Runtime>(shared: &Rc<Shared<R>>) -> Option<ProduceRequestPlan> {

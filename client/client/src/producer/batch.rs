@@ -48,6 +48,14 @@ pub(super) struct Batch {
     /// How many batches of its partition were given a sequence before it.
     pub ordinal: u64,
     pub in_flight: bool,
+    /// It was in flight at some time, alone or as a part of a larger one.
+    pub was_sent: bool,
+    /// An attempt has ended without saying whether the broker stored it.
+    pub may_be_stored: bool,
+    /// The id of a batch that this one is a part of, while that may be stored whole.
+    pub uncertain_whole: Option<u64>,
+    /// It had a sequence when an earlier batch of its partition failed.
+    pub follows_failure: bool,
     /// -1 unless it was sent with a condition.
     pub expected_offset: i64,
 }
@@ -94,17 +102,13 @@ impl OpenBatch {
     pub fn close(self, id: u64, codec: Codec) -> Result<Batch, (ClientError, Vec<u64>, usize)> {
         let budget_bytes = self.builder.bytes();
         match self.builder.into_batch(codec) {
-            Ok(bytes) => Ok(Batch {
+            Ok(bytes) => Ok(Batch::new(
                 id,
                 bytes,
-                tokens: self.tokens,
+                self.tokens,
                 budget_bytes,
-                created_ns: self.created_ns,
-                sequence: None,
-                ordinal: 0,
-                in_flight: false,
-                expected_offset: -1,
-            }),
+                self.created_ns,
+            )),
             Err(error) => {
                 let error = ClientError::Usage(format!("the batch cannot be compressed: {error}"));
                 Err((error, self.tokens, budget_bytes))
@@ -139,6 +143,30 @@ impl OpenBatch {
 }
 
 impl Batch {
+    fn new(
+        id: u64,
+        bytes: Vec<u8>,
+        tokens: Vec<u64>,
+        budget_bytes: usize,
+        created_ns: u64,
+    ) -> Batch {
+        Batch {
+            id,
+            bytes,
+            tokens,
+            budget_bytes,
+            created_ns,
+            sequence: None,
+            ordinal: 0,
+            in_flight: false,
+            was_sent: false,
+            may_be_stored: false,
+            uncertain_whole: None,
+            follows_failure: false,
+            expected_offset: -1,
+        }
+    }
+
     /// A batch that was read elsewhere, without what belongs to its former log and producer.
     pub fn copy_of(
         bytes: &[u8],
@@ -163,17 +191,8 @@ impl Batch {
         let attributes = header.attributes & ATTRIBUTE_CODEC_MASK;
         copy[CRC_COVERED_FROM..CRC_COVERED_FROM + 2].copy_from_slice(&attributes.to_be_bytes());
         renew_crc(&mut copy);
-        Ok(Batch {
-            id,
-            budget_bytes: copy.len(),
-            bytes: copy,
-            tokens: (first_token..first_token + count as u64).collect(),
-            created_ns: now_ns,
-            sequence: None,
-            ordinal: 0,
-            in_flight: false,
-            expected_offset: -1,
-        })
+        let tokens = (first_token..first_token + count as u64).collect();
+        Ok(Batch::new(id, copy, tokens, bytes.len(), now_ns))
     }
 
     /// Before [`Batch::stamp`], which renews the checksum.

@@ -42,7 +42,7 @@ impl Producer {
         self.requests
             .get(&plan.request)
             .into_iter()
-            .flatten()
+            .flat_map(|request| &request.parts)
             .any(|((topic, partition), _)| {
                 self.topics[*topic].queues[*partition].condition.is_some()
             })

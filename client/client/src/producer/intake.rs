@@ -9,7 +9,8 @@ use highwater_base::Now;
 use super::batch::{Batch, OpenBatch};
 use super::keyless::Keyless;
 use super::queue::Queue;
-use super::{Key, Producer, Topic};
+use super::split::SizeLimit;
+use super::{Key, Producer, ProducerSettings, Topic};
 use crate::error::ClientError;
 use crate::metadata::MetadataCache;
 use crate::record::RecordToSend;
@@ -56,9 +57,9 @@ impl Producer {
         bytes: usize,
     ) -> Result<Key, ClientError> {
         let partitions = metadata.partition_count(topic)?;
-        let max = self.settings.batch_bytes_max;
         self.require_room(OpenBatch::default().bytes().saturating_add(bytes))?;
         let at = self.topic_at(topic);
+        let max = self.batch_bytes_max(at);
         let partition = match record.partition {
             Some(partition) => existing(topic, partition, partitions)?,
             None => {
@@ -113,10 +114,15 @@ impl Producer {
             return *at;
         }
         let name: Rc<str> = Rc::from(name);
-        let keyless = Keyless::starting_at(self.settings.sticky_start);
+        let keyless = Keyless::starting_at(match self.settings.sticky_start {
+            // Only a driver has a source of randomness.
+            ProducerSettings::RANDOM_START => 0,
+            start => start,
+        });
         self.topics.push(Topic {
             name: Rc::clone(&name),
             keyless,
+            size_limit: SizeLimit::UNKNOWN,
             queues: Vec::new(),
         });
         self.by_name.insert(name, self.topics.len() - 1);
@@ -124,8 +130,8 @@ impl Producer {
     }
 
     /// Queues a whole record batch of format 2 behind what its partition has. Its records and their
-    /// compression stay as they are; offset, producer and sequence become this producer's. Returns the
-    /// tokens of its records, which count from `first_token`.
+    /// compression stay as they are, unless the topic finds it too large; offset, producer and sequence
+    /// become this producer's. Returns the tokens of its records, which count from `first_token`.
     ///
     /// # Errors
     /// As [`Producer::send`], or the bytes are not one batch with a valid CRC.
@@ -153,18 +159,21 @@ impl Producer {
     }
 
     /// Whether a batch of this size may be sent at all, and queued now.
-    fn require_room(&self, bytes: usize) -> Result<(), ClientError> {
+    fn require_room(&mut self, bytes: usize) -> Result<(), ClientError> {
+        self.require_running()?;
         let settings = &self.settings;
         let (setting, max) = match settings.record_bytes_max {
             Some(max) => ("record_bytes_max", max),
             None => ("batch_bytes_max", settings.batch_bytes_max),
         };
         if bytes > max {
-            return Err(ClientError::RecordTooLarge {
+            let error = ClientError::RecordTooLarge {
                 bytes,
                 setting,
                 max,
-            });
+            };
+            self.handle_rejection(&error);
+            return Err(error);
         }
         // What is larger than the whole buffer would wait for ever.
         let max = settings.buffer_bytes_max;

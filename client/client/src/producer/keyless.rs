@@ -4,6 +4,7 @@ use highwater_base::Now;
 
 use super::Producer;
 use super::queue::Queue;
+use crate::error::ClientError;
 use crate::metadata::{MetadataCache, PartitionMetadata};
 use crate::partitioner::StickyPartition;
 
@@ -38,6 +39,21 @@ impl Keyless {
 }
 
 impl Producer {
+    /// Chooses the partition for a record without a key, of at most `bytes`, as [`Producer::send`] would.
+    ///
+    /// # Errors
+    /// The topic is unknown to `metadata`.
+    pub fn choose_partition(
+        &mut self,
+        now: Now,
+        metadata: &MetadataCache,
+        topic: &str,
+        bytes: usize,
+    ) -> Result<i32, ClientError> {
+        let (count, at) = (metadata.partition_count(topic)?, self.topic_at(topic));
+        Ok(self.keyless_partition(now, metadata, (at, count), bytes))
+    }
+
     /// The partition for a record of so many bytes, in a topic of `count` partitions.
     pub(super) fn keyless_partition(
         &mut self,
@@ -46,11 +62,12 @@ impl Producer {
         (at, count): (usize, i32),
         bytes: usize,
     ) -> i32 {
+        let batch_bytes_max = self.batch_bytes_max(at);
         let topic = &mut self.topics[at];
         let (keyless, queues) = (&mut topic.keyless, &topic.queues);
         let current = keyless.sticky.current(count);
         let backs_off = |it: &Queue| !now.reached(it.retry_at_ns);
-        let is_full = keyless.bytes + bytes > self.settings.batch_bytes_max;
+        let is_full = keyless.bytes + bytes > batch_bytes_max;
         if keyless.bytes > 0 && (is_full || queues.get(current as usize).is_some_and(backs_off)) {
             keyless.batch_left(current, count);
         }

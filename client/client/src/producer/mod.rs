@@ -7,10 +7,10 @@
 //!
 //! With acks=all the producer is idempotent (KIP-98): batches carry a producer id and sequences, a
 //! retry repeats both, and the broker drops what it already has. When a batch fails for good the
-//! later ones of its partition cannot be accepted under the same identity: they are settled, a new
-//! producer id is taken and they are sent again under it. A batch whose fate is unknown is never
-//! given another sequence. Until the broker has acknowledged a batch of an identity, only one is in
-//! flight in its partition.
+//! later ones of its partition cannot be accepted under the same identity: they are settled, the
+//! partition takes a new producer id and they are sent again under it. A batch whose fate is unknown is
+//! never given another sequence. Until the broker has acknowledged a batch of an identity, only one is in
+//! flight in its partition. A batch that the topic finds too large is split.
 //!
 //! The driver requests a topic's metadata before it sends to it, and calls: `send`, then
 //! `poll_request` until it is `None` and `encode_request` for each; `handle_response`,
@@ -21,13 +21,17 @@ mod batch;
 #[cfg(feature = "polling")]
 mod claim;
 mod condition;
+mod gapless;
+mod identity;
 mod intake;
 mod keyless;
 mod queue;
 mod response;
 mod settings;
+mod split;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 mod transaction;
 
 #[cfg(feature = "polling")]
@@ -43,18 +47,14 @@ use highwater_base::{LookupMap, Now};
 use highwater_wire::EncodeError;
 use highwater_wire::produce::{PartitionProduceData, ProduceRequest};
 
-use self::batch::{Batch, OpenBatch};
+use self::identity::Identity;
 use self::queue::Queue;
-use crate::calls::ProducerIdentity;
-use crate::error::{ClientError, ErrorKind};
+use crate::error::ClientError;
 use crate::metadata::MetadataCache;
 use crate::spares::Spares;
 
 /// Highest version of Produce that names topics instead of giving their ids.
 pub const PRODUCE_VERSION_MAX: i16 = 12;
-
-/// How often delivery timeouts are looked for, in ms.
-const TIMEOUTS_EVERY_MS: u64 = 100;
 
 /// Where a partition's queue stands: topic, partition.
 type Key = (usize, usize);
@@ -63,18 +63,16 @@ type Key = (usize, usize);
 struct Topic {
     name: Rc<str>,
     keyless: keyless::Keyless,
+    size_limit: split::SizeLimit,
     queues: Vec<Queue>,
 }
 
-/// How far the producer is with its identity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Identity {
-    /// Not idempotent.
-    Off,
-    /// To be requested, once batches of an older one are settled.
-    Wanted,
-    Requested,
-    Ready(ProducerIdentity),
+/// A request in flight.
+#[derive(Debug, Default)]
+struct Request {
+    broker: i32,
+    /// The ids of its batches, in the order of their keys.
+    parts: Vec<(Key, u64)>,
 }
 
 /// The state machine; see the module.
@@ -82,6 +80,8 @@ enum Identity {
 pub struct Producer {
     settings: ProducerSettings,
     identity: Identity,
+    /// Counts the identities that the producer was given.
+    identity_generation: u64,
     identity_retry_at_ns: u64,
     topics: Vec<Topic>,
     by_name: BTreeMap<Rc<str>, usize>,
@@ -89,8 +89,9 @@ pub struct Producer {
     ready: BTreeSet<Key>,
     /// A copy of `ready` to iterate over, empty between calls.
     candidates: Vec<Key>,
-    /// The batches of each request, in the order of their keys.
-    requests: LookupMap<u64, Vec<(Key, u64)>>,
+    requests: LookupMap<u64, Request>,
+    /// By broker: the end of the last pause that it has asked for.
+    throttles: BTreeMap<i32, u64>,
     spare_parts: Spares<(Key, u64)>,
     spare_bytes: Spares<u8>,
     spare_tokens: Spares<u64>,
@@ -110,6 +111,7 @@ pub struct Producer {
     /// Why a broker refused a batch that is sent again; until one is delivered.
     refusal: Option<ClientError>,
     transaction: Option<transaction::Transaction>,
+    stop: Option<gapless::Stop>,
 }
 
 impl Producer {
@@ -122,14 +124,17 @@ impl Producer {
         };
         Producer {
             linger_ns: u64::try_from(settings.linger.as_nanos()).unwrap_or(u64::MAX),
+            stop: gapless::Stop::at_start(&settings),
             settings,
             identity,
+            identity_generation: 0,
             identity_retry_at_ns: 0,
             topics: Vec::new(),
             by_name: BTreeMap::new(),
             ready: BTreeSet::new(),
             candidates: Vec::new(),
             requests: LookupMap::default(),
+            throttles: BTreeMap::new(),
             spare_parts: Spares::default(),
             spare_bytes: Spares::default(),
             spare_tokens: Spares::default(),
@@ -203,6 +208,7 @@ impl Producer {
     ) {
         if let Err(error) = &outcome {
             self.fail_transaction(error);
+            self.stop_after(error);
             if let Some(condition @ Ok(_)) = &mut self.queue(key).condition {
                 *condition = Err(error.clone());
             }
@@ -230,24 +236,22 @@ impl Producer {
         may_use: &mut dyn FnMut(i32) -> bool,
     ) -> Option<ProduceRequestPlan> {
         self.drop_failed_transaction();
-        let may_assign = matches!(self.identity, Identity::Ready(_) | Identity::Off);
-        let identity = match self.identity {
-            Identity::Ready(identity) => Some(identity),
-            Identity::Off | Identity::Wanted | Identity::Requested => None,
-        };
         let in_flight_max = self.settings.in_flight_per_partition_max;
         let (mut broker, mut parts, mut bytes) = (None, self.spare_parts.take(), 0);
         let mut candidates = std::mem::take(&mut self.candidates);
         candidates.extend(self.ready.iter().copied());
         for key in candidates.drain(..) {
             self.drop_fenced(key);
+            self.drop_stopped(key);
             self.follow_new_leader(now, metadata, key);
             let lingers_until_ns = self.lingers_until_ns(key);
             if lingers_until_ns.is_some_and(|at| !now.reached(at)) {
                 continue;
             }
-            let queue = self.queue(key);
-            let allowed = queue.in_flight_allowed(identity, in_flight_max);
+            let may_assign = self.may_assign(key);
+            let topic = &self.topics[key.0];
+            let queue = &topic.queues[key.1];
+            let allowed = queue.in_flight_allowed(in_flight_max, topic.size_limit.accepted_bytes);
             if !queue.sendable(now.monotonic_ns, allowed, may_assign) {
                 if queue.is_empty() {
                     self.ready.remove(&key);
@@ -261,7 +265,8 @@ impl Producer {
             let Some(leader) = self.leader_for(now, metadata, key) else {
                 continue;
             };
-            if broker.is_none() && may_use(leader) {
+            if broker.is_none() && self.throttled_until_ns(now, leader).is_none() && may_use(leader)
+            {
                 broker = Some(leader);
             }
             if broker != Some(leader) {
@@ -280,7 +285,7 @@ impl Producer {
                 continue;
             }
             bytes += size;
-            queue.send(at, leader, identity);
+            queue.send(at, leader);
             parts.push((key, queue.batches[at].id));
         }
         self.candidates = candidates;
@@ -294,7 +299,7 @@ impl Producer {
         };
         let request = self.request_next;
         self.request_next += 1;
-        self.requests.insert(request, parts);
+        self.requests.insert(request, Request { broker, parts });
         Some(ProduceRequestPlan {
             request,
             broker,
@@ -345,16 +350,15 @@ impl Producer {
     }
 
     fn waiting_batch(&mut self, key: Key, metadata: &MetadataCache) -> Option<usize> {
-        if self.queue(key).waiting().is_none() {
+        let at = self.queue(key).waiting().or_else(|| {
             self.close(key);
-            let partitions = metadata
-                .partition_count(&self.topics[key.0].name)
-                .unwrap_or(0);
-            self.topics[key.0]
-                .keyless
-                .batch_left(key.1 as i32, partitions);
-        }
-        self.queue(key).waiting()
+            let topic = &mut self.topics[key.0];
+            let partitions = metadata.partition_count(&topic.name).unwrap_or(0);
+            topic.keyless.batch_left(key.1 as i32, partitions);
+            self.queue(key).waiting()
+        })?;
+        self.fit_to_limit(key, at);
+        Some(at)
     }
 
     /// Appends the body of a planned request.
@@ -370,7 +374,7 @@ impl Producer {
         let parts = self
             .requests
             .get(&plan.request)
-            .map_or(&[][..], Vec::as_slice);
+            .map_or(&[][..], |request| &request.parts);
         let topics = parts
             .chunk_by(|one, next| one.0.0 == next.0.0)
             .map(|parts| {
@@ -404,165 +408,50 @@ impl Producer {
             self.settings.acks == Acks::None,
             "requests with acks are answered"
         );
-        let parts = self.requests.remove(&request).unwrap_or_default();
+        let parts = self.take_request(request).parts;
         for &(key, batch_id) in &parts {
-            self.complete(
-                key,
-                batch_id,
-                Receipt {
-                    base_offset: None,
-                    log_append_time: None,
-                },
-            );
+            if let Some(at) = self.queue(key).answered(batch_id) {
+                // No response will ever name a size, so there is none to wait for.
+                self.topics[key.0].size_limit.accepted_bytes = usize::MAX;
+                self.complete(key, at, Receipt::WITHOUT_OFFSET);
+            }
         }
         self.spare_parts.give(parts);
     }
 
-    fn complete(&mut self, key: Key, batch_id: u64, receipt: Receipt) {
-        let queue = self.queue(key);
-        let Some(at) = queue.answered(batch_id) else {
-            return;
-        };
-        queue.went_well();
+    fn take_request(&mut self, request: u64) -> Request {
+        self.requests.remove(&request).unwrap_or_default()
+    }
+
+    /// Delivers the batch at a position.
+    fn complete(&mut self, key: Key, at: usize, receipt: Receipt) {
         self.refusal = None;
         let queue = self.queue(key);
+        queue.went_well();
         if let Some(batch) = queue.batches.remove(at) {
+            if let (Some(whole), Some(_)) = (batch.uncertain_whole, receipt.base_offset) {
+                queue.whole_is_not_stored(whole);
+            }
             self.spare_bytes.give(batch.bytes);
             self.deliver(key, batch.tokens, batch.budget_bytes, Ok(receipt));
         }
         self.ready.insert(key);
     }
 
-    /// Whether a producer id has to be requested now. Once this was true, the driver owes an answer
-    /// through [`Producer::handle_identity`].
-    pub fn poll_identity(&mut self, now: Now) -> bool {
-        if self.transaction.is_some()
-            || self.identity != Identity::Wanted
-            || now.monotonic_ns < self.identity_retry_at_ns
-        {
-            return false;
-        }
-        let unsettled = self
-            .topics
-            .iter()
-            .flat_map(|topic| &topic.queues)
-            .any(Queue::has_sequenced);
-        if unsettled || self.queued_records == 0 {
-            return false;
-        }
-        self.identity = Identity::Requested;
-        true
-    }
-
-    /// Takes the answer to a request for a producer id.
-    pub fn handle_identity(&mut self, now: Now, answer: Result<ProducerIdentity, ClientError>) {
-        assert!(
-            self.identity == Identity::Requested,
-            "an identity that was not requested"
-        );
-        match answer {
-            Ok(identity) => {
-                self.identity = Identity::Ready(identity);
-                for queue in self.topics.iter_mut().flat_map(|topic| &mut topic.queues) {
-                    queue.renew();
-                }
-            }
-            Err(error) => {
-                self.identity = Identity::Wanted;
-                self.identity_retry_at_ns = now.plus_ms(self.settings.identity_backoff_ms);
-                if error.kind() == ErrorKind::Fatal {
-                    self.fail_everything(&error);
-                }
-            }
-        }
-    }
-
-    fn fail_everything(&mut self, error: &ClientError) {
-        for key in self.ready_keys() {
-            self.close(key);
-            while let Some(batch) = self.queue(key).batches.pop_front() {
-                self.deliver(key, batch.tokens, batch.budget_bytes, Err(error.clone()));
-            }
-        }
-    }
-
     fn ready_keys(&self) -> Vec<Key> {
         self.ready.iter().copied().collect()
     }
 
-    /// Gives up batches that wait for too long and are not in flight.
-    pub fn handle_timeouts(&mut self, now: Now) {
-        let timeout_ms = self.settings.delivery_timeout_ms;
-        let is_late = |created_ns: u64| {
-            now.reached(created_ns.saturating_add(timeout_ms.saturating_mul(1_000_000)))
-        };
-        let expired = |batch: &Batch| !batch.in_flight && is_late(batch.created_ns);
-        let mut candidates = std::mem::take(&mut self.candidates);
-        candidates.extend(&self.ready);
-        for key in candidates.drain(..) {
-            if self
-                .queue(key)
-                .open
-                .as_ref()
-                .is_some_and(|open| is_late(open.created_ns()))
-            {
-                self.close(key);
-            }
-            while let Some(at) = self.queue(key).batches.iter().position(expired) {
-                self.fail(key, at, ClientError::DeliveryTimeout { timeout_ms });
-            }
-        }
-        self.candidates = candidates;
-    }
-
-    /// [`Producer::handle_timeouts`], at most once in a while: it looks at every batch.
-    pub fn handle_timeouts_if_due(&mut self, now: Now) {
-        if now.reached(self.timeouts_due_ns) {
-            self.timeouts_due_ns = now.plus_ms(TIMEOUTS_EVERY_MS);
-            self.handle_timeouts(now);
-        }
-    }
-
     /// Fails the batch at a position for good.
     fn fail(&mut self, key: Key, at: usize, error: ClientError) {
-        let Some(batch) = self.queue(key).batches.remove(at) else {
+        let Some(batch) = self.queue(key).remove_failed(at) else {
             return;
         };
         if batch.sequence.is_some() {
-            self.queue(key).gap = true;
-            if matches!(self.identity, Identity::Ready(_)) {
-                self.identity = Identity::Wanted;
-            }
+            self.leave_gap(key);
         }
         self.ready.insert(key);
         self.deliver(key, batch.tokens, batch.budget_bytes, Err(error));
-    }
-
-    /// The next moment at which waiting ends: a backoff, a linger or a delivery timeout.
-    #[must_use]
-    pub fn next_deadline_ns(&self, now: Now) -> Option<u64> {
-        let timeout_ns = self.settings.delivery_timeout_ms.saturating_mul(1_000_000);
-        let queues = self
-            .ready
-            .iter()
-            .map(|key| &self.topics[key.0].queues[key.1]);
-        let deadlines = queues.filter(|queue| !queue.is_empty()).flat_map(|queue| {
-            let retry = Some(queue.retry_at_ns).filter(|at| !now.reached(*at));
-            let oldest = queue.batches.iter().find(|batch| !batch.in_flight);
-            let oldest = oldest.map(|batch| batch.created_ns);
-            let oldest = oldest.or(queue.open.as_ref().map(OpenBatch::created_ns));
-            let expiry = oldest.map(|created_ns| created_ns.saturating_add(timeout_ns));
-            [retry, expiry].into_iter().flatten()
-        });
-        let identity = (self.identity == Identity::Wanted
-            && !now.reached(self.identity_retry_at_ns))
-        .then_some(self.identity_retry_at_ns);
-        let lingering = self
-            .ready
-            .iter()
-            .filter_map(|key| self.lingers_until_ns(*key));
-        let lingering = lingering.filter(|at| !now.reached(*at));
-        deadlines.chain(identity).chain(lingering).min()
     }
 
     /// Topics whose metadata turned out to be old.

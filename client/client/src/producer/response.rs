@@ -7,17 +7,19 @@
 //! | OUT_OF_ORDER, an older one pending  | again, same sequence, after the older one              |
 //! | OUT_OF_ORDER, an older one failed   | not written: again under the next identity             |
 //! | OUT_OF_ORDER otherwise              | failed: the broker lost records                        |
+//! | too large, with several records     | split; the parts go with the same sequences            |
 //! | retriable, or no answer             | again, same sequence                                   |
 //! | anything else                       | failed                                                 |
 
 use std::time::Duration;
 
+use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now};
 use highwater_wire::produce::{PartitionProduceResponse, ProduceResponse};
 
-use super::{Identity, Key, Producer, Receipt, StageTimes};
+use super::{Identity, Key, Producer, Receipt, Request, StageTimes};
 use crate::calls::AnswerError;
-use crate::error::{ClientError, ErrorKind, needs_metadata};
+use crate::error::{self, Action, ClientError, ErrorKind, action};
 use crate::metadata::MetadataCache;
 
 /// Replaces the id of a batch whose partition a response has named.
@@ -53,7 +55,9 @@ impl Producer {
                 return Err(AnswerError::Decode(error));
             }
         };
-        let mut parts = self.requests.remove(&request).unwrap_or_default();
+        let Request { broker, mut parts } = self.take_request(request);
+        self.throttle(now, broker, version, response.throttle_time_ms);
+
         let delivered_before = self.deliveries.len();
         for topic in response.responses.iter() {
             let Some(&at) = self.by_name.get(topic.name) else {
@@ -75,7 +79,7 @@ impl Producer {
             }
         }
         for &(key, batch_id) in parts.iter().filter(|it| it.1 != ANSWERED) {
-            self.try_again(now, key, batch_id);
+            self.unanswered(now, key, batch_id);
         }
         self.spare_parts.give(parts);
         let times = stage_times_of(&response);
@@ -92,6 +96,9 @@ impl Producer {
         batch_id: u64,
         answer: &PartitionProduceResponse<'_>,
     ) {
+        let Some(at) = self.queue(key).answered(batch_id) else {
+            return;
+        };
         let subject =
             (answer.error_code != 0).then(|| format!("{}-{}", self.topics[key.0].name, key.1));
         let Some(error) = subject
@@ -101,13 +108,16 @@ impl Producer {
                 base_offset: Some(answer.base_offset).filter(|offset| *offset >= 0),
                 log_append_time: Some(answer.log_append_time_ms).filter(|time| *time >= 0),
             };
-            return self.complete(key, batch_id, receipt);
+            let topic = &mut self.topics[key.0];
+            let sent_bytes = topic.queues[key.1].batches[at].bytes.len();
+            topic.size_limit.accepted(now, sent_bytes);
+            return self.complete(key, at, receipt);
         };
         let hint = answer.current_leader;
         if hint.leader_id >= 0 {
             self.hints.insert(key, (hint.leader_id, hint.leader_epoch));
         }
-        self.refused(now, key, batch_id, error);
+        self.refused(now, key, at, error);
     }
 
     /// Call it after [`Producer::handle_response`]: batches go to a leader that the response has named
@@ -120,10 +130,10 @@ impl Producer {
 
     /// A request got no answer: the connection broke or time ran out.
     pub fn handle_failure(&mut self, now: Now, request: u64) {
-        for (key, batch_id) in self.requests.remove(&request).unwrap_or_default() {
+        for (key, batch_id) in self.take_request(request).parts {
             let name = self.topics[key.0].name.clone();
             self.metadata_wanted.insert(name);
-            self.try_again(now, key, batch_id);
+            self.unanswered(now, key, batch_id);
         }
     }
 
@@ -134,77 +144,90 @@ impl Producer {
             self.handle_failure(now, request);
             return;
         }
-        for (key, batch_id) in self.requests.remove(&request).unwrap_or_default() {
+        for (key, batch_id) in self.take_request(request).parts {
             if let Some(at) = self.queue(key).answered(batch_id) {
                 self.fail(key, at, error.clone());
             }
         }
     }
 
-    fn refused(&mut self, now: Now, key: Key, batch_id: u64, error: ClientError) {
-        match error.code() {
-            Some(ErrorCode::DuplicateSequenceNumber) => {
-                let receipt = Receipt {
-                    base_offset: None,
-                    log_append_time: None,
-                };
-                self.complete(key, batch_id, receipt);
+    fn refused(&mut self, now: Now, key: Key, at: usize, error: ClientError) {
+        match action(error::Request::Produce, &error) {
+            Action::Done => self.complete(key, at, Receipt::WITHOUT_OFFSET),
+            Action::Resequence if self.identity != Identity::Off => {
+                self.out_of_order(now, key, at, error);
             }
-            Some(ErrorCode::OutOfOrderSequenceNumber) if self.identity != Identity::Off => {
-                self.out_of_order(now, key, batch_id, error);
-            }
-            code if error.kind() == ErrorKind::Retriable => {
-                // A broker that loses leadership times out the batches that it has appended.
-                if code.is_none_or(|it| needs_metadata(it) || it == ErrorCode::RequestTimedOut) {
-                    let name = self.topics[key.0].name.clone();
-                    self.metadata_wanted.insert(name);
-                }
-                // Later batches are rejected for the gap that the oldest one has left.
-                let is_oldest = self
-                    .queue(key)
-                    .batches
-                    .front()
-                    .is_some_and(|it| it.id == batch_id);
-                if is_oldest || self.refusal.is_none() {
-                    self.refusal = Some(error);
-                }
-                self.try_again(now, key, batch_id);
-            }
-            _ => {
-                if let Some(at) = self.queue(key).answered(batch_id) {
+            Action::Split => {
+                self.queue(key).drain();
+                if !self.split_rejected(now, key, at) {
                     self.fail(key, at, error);
                 }
             }
+            action @ (Action::Retry | Action::Relocate) => {
+                if action == Action::Relocate {
+                    let name = self.topics[key.0].name.clone();
+                    self.metadata_wanted.insert(name);
+                }
+                // A topic that is created again does not know this producer.
+                if error.code() == Some(ErrorCode::UnknownTopicOrPartition) {
+                    self.queue(key).acknowledged = false;
+                }
+                let may_be_stored = error.code() != Some(ErrorCode::NotEnoughReplicas);
+                if may_be_stored && self.is_at_most_once() {
+                    return self.fail(key, at, error);
+                }
+                // Later batches are rejected for the gap that the oldest one has left.
+                if at == 0 || self.refusal.is_none() {
+                    self.refusal = Some(error);
+                }
+                self.try_again(now, key, at, may_be_stored);
+            }
+            _ => self.fail(key, at, error),
         }
     }
 
-    fn out_of_order(&mut self, now: Now, key: Key, batch_id: u64, error: ClientError) {
+    fn out_of_order(&mut self, now: Now, key: Key, at: usize, error: ClientError) {
         let queue = self.queue(key);
-        let Some(at) = queue.batches.iter().position(|batch| batch.id == batch_id) else {
-            return;
-        };
-        let older_pending = queue
-            .batches
-            .iter()
-            .take(at)
-            .any(|batch| batch.sequence.is_some());
-        if older_pending {
-            self.try_again(now, key, batch_id);
-        } else if queue.gap {
+        let older_pending = queue.batches.range(..at).any(|it| it.sequence.is_some());
+        // The broker rejects a part in the same way if it has stored the whole.
+        let is_not_stored = queue.batches[at].uncertain_whole.is_none() || mutant("U42");
+
+        if older_pending && queue.has_backed_off() {
+            queue.back_off(now.monotonic_ns);
+        } else if older_pending {
+            // The older one was split, which is no reason to wait.
+            queue.drain();
+        } else if queue.gap && is_not_stored {
             // By its answer the broker has not written it, so another sequence cannot duplicate it.
-            queue.answered(batch_id);
-            queue.batches[at].sequence = None;
-            self.ready.insert(key);
-        } else if let Some(at) = queue.answered(batch_id) {
+            let batch = &mut queue.batches[at];
+            (batch.sequence, batch.may_be_stored) = (None, false);
+        } else {
             self.fail(key, at, error);
         }
     }
 
-    fn try_again(&mut self, now: Now, key: Key, batch_id: u64) {
-        let queue = self.queue(key);
-        if queue.answered(batch_id).is_some() {
-            queue.back_off(now.monotonic_ns);
+    /// Whether a retry could duplicate records, and the settings forbid that.
+    fn is_at_most_once(&self) -> bool {
+        self.identity == Identity::Off && !self.settings.may_duplicate
+    }
+
+    fn unanswered(&mut self, now: Now, key: Key, batch_id: u64) {
+        let Some(at) = self.queue(key).answered(batch_id) else {
+            return;
+        };
+        if self.is_at_most_once() {
+            let error = ClientError::Disconnected {
+                address: format!("broker {}", self.queue(key).leader),
+                reason: "the batch may have been written, and retries is 0".to_owned(),
+            };
+            return self.fail(key, at, error);
         }
-        self.ready.insert(key);
+        self.try_again(now, key, at, true);
+    }
+
+    fn try_again(&mut self, now: Now, key: Key, at: usize, may_be_stored: bool) {
+        let queue = self.queue(key);
+        queue.batches[at].may_be_stored |= may_be_stored;
+        queue.back_off(now.monotonic_ns);
     }
 }

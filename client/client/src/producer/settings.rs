@@ -16,7 +16,8 @@ use crate::partitioner::Partitioner;
 pub struct ProducerSettings {
     pub acks: Acks,
     pub codec: Codec,
-    /// Largest batch before compression; the topic's `max.message.bytes` bounds it on the broker.
+    /// Largest batch before compression. The producer learns a topic's lower `max.message.bytes` from the
+    /// first batch that exceeds it, which it splits. With acks=0 the broker drops that batch instead.
     pub batch_bytes_max: usize,
     /// A record that fits no batch is sent alone up to this size; `None` refuses it.
     pub record_bytes_max: Option<usize>,
@@ -37,8 +38,20 @@ pub struct ProducerSettings {
     pub identity_backoff_ms: u64,
     /// Which partition a key belongs to.
     pub partitioner: Partitioner,
-    /// Where records without a key start in a topic, so that several producers can start apart.
+    /// The partition, modulo their number, at which records without a key start. The default is
+    /// [`ProducerSettings::RANDOM_START`].
     pub sticky_start: u32,
+    /// `enable.gapless.guarantee`: the first record that fails stops the producer, so that no partition
+    /// stores a record after it. Needs acks=all.
+    pub is_gapless: bool,
+    /// Without acks=all: whether a batch that may be stored is sent again. `retries=0` turns that off. An
+    /// idempotent producer always retries, because that cannot duplicate a record.
+    pub may_duplicate: bool,
+}
+
+impl ProducerSettings {
+    /// The `sticky_start` for which the driver picks a random one, so that short-lived producers spread.
+    pub const RANDOM_START: u32 = u32::MAX;
 }
 
 impl Default for ProducerSettings {
@@ -57,7 +70,9 @@ impl Default for ProducerSettings {
             request_timeout_ms: 30_000,
             identity_backoff_ms: 100,
             partitioner: Partitioner::default(),
-            sticky_start: 0,
+            sticky_start: ProducerSettings::RANDOM_START,
+            is_gapless: false,
+            may_duplicate: true,
         }
     }
 }
@@ -70,6 +85,13 @@ pub struct Receipt {
     pub base_offset: Option<i64>,
     /// The broker's time, where the topic stamps records with it.
     pub log_append_time: Option<Timestamp>,
+}
+
+impl Receipt {
+    pub(super) const WITHOUT_OFFSET: Receipt = Receipt {
+        base_offset: None,
+        log_append_time: None,
+    };
 }
 
 /// Where a Highwater broker spent the time of a request. Disk and replication are those of its slowest

@@ -1,9 +1,13 @@
 //! Stories of a producer and a scripted broker: order, retries, duplicates, identities.
 
+mod broker;
 #[cfg(feature = "polling")]
 mod claim;
 mod condition;
 mod failover;
+mod failures;
+mod gapless;
+mod split;
 
 use highwater_base::{BatchHeader, ErrorCode, Now};
 use highwater_wire::Array;
@@ -12,6 +16,7 @@ use highwater_wire::produce::{
 };
 
 use super::*;
+use crate::calls::ProducerIdentity;
 use crate::metadata::tests::answer;
 use crate::record::RecordToSend;
 
@@ -22,6 +27,8 @@ struct Story {
     metadata: MetadataCache,
     now: Now,
     tokens: u64,
+    /// The throttle time of the next responses.
+    throttle_ms: i32,
 }
 
 /// A base offset, or the code of an error that has one.
@@ -49,6 +56,7 @@ impl Story {
             metadata,
             now,
             tokens: 0,
+            throttle_ms: 0,
         };
         story.identify(7);
         story
@@ -155,6 +163,7 @@ impl Story {
         }];
         let response = ProduceResponse {
             responses: Array::from(&topics),
+            throttle_time_ms: self.throttle_ms,
             ..Default::default()
         };
         let mut body = Vec::new();
@@ -524,7 +533,9 @@ fn a_batch_lingers_until_its_time_is_over_or_it_is_flushed() {
     assert!(story.poll().is_none());
     assert_eq!(story.producer.next_deadline_ns(story.now), Some(5_000_001));
     story.later(1);
-    assert_eq!(story.poll().expect("its time is over").1[0].records, 2);
+    let (plan, sent) = story.poll().expect("its time is over");
+    assert_eq!(sent[0].records, 2);
+    story.answer(plan, ErrorCode::None, 0);
     story.value();
     assert!(story.poll().is_none());
     story.producer.flush(story.now);

@@ -44,10 +44,10 @@ impl Producer {
         assert_eq!(self.queued_records, 0, "the last transaction was flushed");
         if std::mem::replace(&mut self.identity, Identity::Ready(writer.producer)) != self.identity
         {
-            self.topics
-                .iter_mut()
-                .flat_map(|it| &mut it.queues)
-                .for_each(|it| it.renew());
+            self.identity_generation += 1;
+            for queue in self.topics.iter_mut().flat_map(|it| &mut it.queues) {
+                queue.renew(writer.producer, self.identity_generation);
+            }
         }
         self.transaction = Some(Transaction {
             writer,

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefMut};
 
-use super::ProducerHandle;
+use super::{ProducerHandle, is_rejection};
 use crate::driver::Runtime;
 use crate::driver::signal::Signal;
 use crate::producer::{Claimed, Producer};
@@ -55,6 +55,11 @@ impl<R: Runtime> ProducerHandle<R> {
         let mut core = shared.core.borrow_mut();
         let claimed = shared.client.with_metadata(|metadata| {
             core.claim(now, metadata, (topic, record), value_bytes, token)
+        });
+        let claimed = claimed.inspect_err(|error| {
+            if is_rejection(error) {
+                core.handle_rejection(error);
+            }
         })?;
         Ok(Claim {
             core,
