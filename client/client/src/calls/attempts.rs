@@ -6,7 +6,7 @@
 use highwater_base::ErrorCode;
 
 use super::Call;
-use crate::error::{ClientError, ErrorKind};
+use crate::error::{ClientError, Request, action};
 
 /// What to do after an attempt failed.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,12 +20,26 @@ pub enum AfterFailure<A> {
 }
 
 /// The attempts of one call so far.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Attempts {
+    request: Request,
     answer_lost: bool,
 }
 
+impl Default for Attempts {
+    fn default() -> Attempts {
+        Attempts::of(Request::Call)
+    }
+}
+
 impl Attempts {
+    pub(crate) fn of(request: Request) -> Attempts {
+        Attempts {
+            request,
+            answer_lost: false,
+        }
+    }
+
     /// Whether an attempt was sent whose outcome is not known.
     #[must_use]
     pub fn may_have_worked(&self) -> bool {
@@ -48,16 +62,13 @@ impl Attempts {
                     ..
                 }
         );
-        let passes = match error {
-            // A broker that cannot be reached is not waited for, unless it owes an answer.
-            ClientError::Connect { .. } | ClientError::UnknownBroker { .. } => self.answer_lost,
-            // The topic a call names is missing for good, not for a moment.
-            _ => {
-                error.kind() == ErrorKind::Retriable
-                    && error.code() != Some(ErrorCode::UnknownTopicOrPartition)
-            }
-        };
-        match passes {
+
+        // A broker that cannot be reached is waited for if it owes an answer.
+        let is_down = matches!(
+            error,
+            ClientError::Connect { .. } | ClientError::UnknownBroker { .. }
+        );
+        match action(self.request, &error).passes() || is_down && self.answer_lost {
             true => AfterFailure::Repeat(error),
             false => AfterFailure::GiveUp(error),
         }

@@ -19,6 +19,10 @@ impl Call for FetchIsolated<'_> {
 
     type Answer = BatchReader;
 
+    fn held_ms(&self) -> i32 {
+        self.0.held_ms()
+    }
+
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         self.0.request(self.1, version, out)
     }

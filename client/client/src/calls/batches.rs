@@ -109,6 +109,10 @@ impl Call for FetchBatches<'_> {
     const VERSION_MAX: i16 = FETCH_VERSION_MAX;
     type Answer = Vec<u8>;
 
+    fn held_ms(&self) -> i32 {
+        ConsumerSettings::default().max_wait_ms
+    }
+
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         self.request(Isolation::ReadUncommitted, version, out)
     }

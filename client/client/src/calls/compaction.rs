@@ -2,15 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use highwater_wire::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
-use highwater_wire::{ApiKey, Array, EncodeError};
+use highwater_wire::delete_records::DeleteRecordsPartition;
+use highwater_wire::{ApiKey, EncodeError};
 
-use super::{AnswerError, CHANGE_TIMEOUT_MS, Call, DeleteRecords, DescribeLogDirs};
-
-/// A broker that does not know the tag rejects this offset, and deletes nothing.
-const NO_OFFSET: i64 = -2;
+use super::{AnswerError, Call, DeleteRecords, DescribeLogDirs};
 
 /// Requests a pass over everything that is committed in one partition; for its leader.
 #[derive(Clone, Debug)]
@@ -27,31 +22,15 @@ impl Call for Compact {
     type Answer = i64;
 
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        let compact = 1 + i8::from(self.accepts_loss);
-        let partitions = [DeleteRecordsPartition {
-            partition_index: self.partition,
-            offset: NO_OFFSET,
-            compact,
-        }];
-        let topics = [DeleteRecordsTopic {
-            name: &self.topic,
-            partitions: Array::from(&partitions),
-        }];
-        DeleteRecordsRequest {
-            topics: Array::from(&topics),
-            timeout_ms: CHANGE_TIMEOUT_MS,
-        }
-        .encode(version, out)
+        let tags = DeleteRecordsPartition {
+            compact: 1 + i8::from(self.accepts_loss),
+            ..DeleteRecordsPartition::default()
+        };
+        DeleteRecords::for_tags(&self.topic, self.partition).encode_with(tags, version, out)
     }
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<i64, AnswerError> {
-        let (topic, partition) = (self.topic.clone(), self.partition);
-        DeleteRecords {
-            topic,
-            partition,
-            before: NO_OFFSET,
-        }
-        .decode(version, body)
+        DeleteRecords::for_tags(&self.topic, self.partition).decode(version, body)
     }
 }
 

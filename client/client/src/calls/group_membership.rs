@@ -13,6 +13,9 @@ use highwater_wire::{ApiKey, Array, EncodeError};
 use super::{AnswerError, Call, owned};
 use crate::error::ClientError;
 
+/// What an ordinary rebalance may take. It waits for the next heartbeat of every member.
+const REBALANCE_MS: i32 = 5_000;
+
 /// The protocol type of all members of a consumer group.
 pub const PROTOCOL_TYPE: &str = "consumer";
 
@@ -165,6 +168,10 @@ impl Call for JoinGroup {
     const API: ApiKey = ApiKey::JoinGroup;
     type Answer = JoinOutcome;
 
+    fn held_ms(&self) -> i32 {
+        REBALANCE_MS
+    }
+
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         let protocols: Vec<JoinGroupRequestProtocol<'_>> = self
             .protocols
@@ -219,6 +226,10 @@ impl Call for SyncGroup {
     const API: ApiKey = ApiKey::SyncGroup;
     /// The bytes of the member's assignment.
     type Answer = Vec<u8>;
+
+    fn held_ms(&self) -> i32 {
+        REBALANCE_MS
+    }
 
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         let assignments: Vec<SyncGroupRequestAssignment<'_>> = self

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use highwater_base::ErrorCode;
+use highwater_base::{ErrorCode, TopicId};
 use highwater_wire::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
@@ -93,14 +93,17 @@ fn concerns_group(code: ErrorCode) -> bool {
     )
 }
 
-impl Call for OffsetCommit {
-    const API: ApiKey = ApiKey::OffsetCommit;
-    const VERSION_MAX: i16 = VERSION_WITH_NAMES_MAX;
-    /// Refused as a whole where the group or the member is the reason.
-    type Answer = PartitionResults;
+/// By partition: the topic in which its offset counts.
+type TopicIds = BTreeMap<TopicPartition, TopicId>;
 
-    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition<'_>>> = BTreeMap::new();
+impl OffsetCommit {
+    fn encode_with(
+        &self,
+        ids: &TopicIds,
+        version: i16,
+        out: &mut Vec<u8>,
+    ) -> Result<(), EncodeError> {
+        let mut topics = BTreeMap::<(&str, TopicId), Vec<OffsetCommitRequestPartition<'_>>>::new();
         for (at, committed) in &self.offsets {
             let partition = OffsetCommitRequestPartition {
                 partition_index: at.partition,
@@ -108,14 +111,15 @@ impl Call for OffsetCommit {
                 committed_leader_epoch: committed.leader_epoch,
                 committed_metadata: committed.metadata.as_deref(),
             };
-            topics.entry(&at.topic).or_default().push(partition);
+            let id = ids.get(at).copied().unwrap_or(TopicId::ZERO);
+            topics.entry((&at.topic, id)).or_default().push(partition);
         }
         let topics: Vec<OffsetCommitRequestTopic<'_>> = topics
             .iter()
-            .map(|(name, partitions)| OffsetCommitRequestTopic {
+            .map(|((name, topic_id), partitions)| OffsetCommitRequestTopic {
                 name,
+                topic_id: *topic_id,
                 partitions: Array::from(partitions),
-                ..Default::default()
             })
             .collect();
         OffsetCommitRequest {
@@ -129,12 +133,19 @@ impl Call for OffsetCommit {
         .encode(version, out)
     }
 
-    fn decode(&self, version: i16, body: &[u8]) -> Result<PartitionResults, AnswerError> {
+    fn decode_with(
+        &self,
+        ids: &TopicIds,
+        version: i16,
+        body: &[u8],
+    ) -> Result<PartitionResults, AnswerError> {
         let response = OffsetCommitResponse::parse(version, body)?;
+        let names = BTreeMap::from_iter(ids.iter().map(|(at, id)| (*id, at.topic.as_str())));
         let mut results = PartitionResults::new();
         for topic in response.topics.iter() {
+            let name = names.get(&topic.topic_id).unwrap_or(&topic.name);
             for partition in topic.partitions.iter() {
-                let at = TopicPartition::new(topic.name, partition.partition_index);
+                let at = TopicPartition::new(name, partition.partition_index);
                 let code = ErrorCode::from_code(partition.error_code);
                 if code.is_some_and(concerns_group) {
                     let subject = group_subject(&self.group);
@@ -148,6 +159,42 @@ impl Call for OffsetCommit {
             Some(missing) => Err(AnswerError::Missing(missing.to_string())),
             None => Ok(results),
         }
+    }
+}
+
+impl Call for OffsetCommit {
+    const API: ApiKey = ApiKey::OffsetCommit;
+    const VERSION_MAX: i16 = VERSION_WITH_NAMES_MAX;
+    /// Refused as a whole where the group or the member is the reason.
+    type Answer = PartitionResults;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        self.encode_with(&TopicIds::new(), version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<PartitionResults, AnswerError> {
+        self.decode_with(&TopicIds::new(), version, body)
+    }
+}
+
+/// A commit that gives the id of each topic, where the broker can take that.
+#[cfg(feature = "driver")]
+pub(crate) struct CommitByIds<'a> {
+    pub commit: &'a OffsetCommit,
+    pub ids: &'a TopicIds,
+}
+
+#[cfg(feature = "driver")]
+impl Call for CommitByIds<'_> {
+    const API: ApiKey = ApiKey::OffsetCommit;
+    type Answer = PartitionResults;
+
+    fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        self.commit.encode_with(self.ids, version, out)
+    }
+
+    fn decode(&self, version: i16, body: &[u8]) -> Result<PartitionResults, AnswerError> {
+        self.commit.decode_with(self.ids, version, body)
     }
 }
 

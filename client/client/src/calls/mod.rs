@@ -13,6 +13,7 @@ mod compaction;
 mod configs;
 mod consumer_groups;
 mod features;
+mod gaps;
 mod group_admin;
 mod group_kinds;
 mod group_membership;
@@ -58,6 +59,7 @@ pub use configs::{
 };
 pub use consumer_groups::ConsumerHeartbeat;
 pub use features::{DescribeFeatures, Feature, UpgradeFeature};
+pub use gaps::MakeGap;
 pub use group_admin::{
     DeleteGroup, DescribeGroup, DescribedGroup, DescribedMember, GroupList, ListGroups, ListedGroup,
 };
@@ -68,6 +70,8 @@ pub use group_membership::{
     Coordinator, FindCoordinator, Heartbeat, JoinGroup, JoinOutcome, JoinedGroup, JoinedMember,
     LeaveGroup, PROTOCOL_TYPE, SyncGroup,
 };
+#[cfg(feature = "driver")]
+pub(crate) use group_offsets::CommitByIds;
 pub use group_offsets::{
     CommittedOffset, GENERATION_NONE, OffsetCommit, OffsetDelete, OffsetFetch, PartitionResults,
 };
@@ -153,6 +157,11 @@ pub trait Call {
     /// counts only after an attempt whose answer was lost: that one did it.
     fn found_done(&self, _code: ErrorCode) -> Option<Self::Answer> {
         None
+    }
+
+    /// How long a healthy broker may hold the response back, in ms. Only later does it count as overdue.
+    fn held_ms(&self) -> i32 {
+        0
     }
 
     /// The topic that success makes. Brokers may not know it at once, so it is waited for.

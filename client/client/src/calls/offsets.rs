@@ -49,6 +49,8 @@ pub struct OffsetAt {
     pub offset: Result<Option<i64>, ClientError>,
     /// Of the record that was found; -1 for beginning and end.
     pub timestamp: i64,
+    /// The leader epoch at that offset, or -1 if the broker does not say.
+    pub leader_epoch: i32,
 }
 
 impl ListOffsets {
@@ -122,6 +124,7 @@ impl Call for ListOffsets {
                     offset: ClientError::check(&subject, partition.error_code, None)
                         .map(|()| offset),
                     timestamp: partition.timestamp,
+                    leader_epoch: partition.leader_epoch,
                 }
             });
         Ok(found.collect())
@@ -137,26 +140,48 @@ pub struct DeleteRecords {
     pub before: i64,
 }
 
+impl DeleteRecords {
+    /// The request that carries our own tags. A broker that does not know them rejects its offset, and
+    /// deletes nothing.
+    pub(super) fn for_tags(topic: &str, partition: i32) -> DeleteRecords {
+        DeleteRecords {
+            topic: topic.to_owned(),
+            partition,
+            before: -2,
+        }
+    }
+
+    /// Encodes the request with the tagged fields of `tags`.
+    pub(super) fn encode_with(
+        &self,
+        tags: DeleteRecordsPartition,
+        version: i16,
+        out: &mut Vec<u8>,
+    ) -> Result<(), EncodeError> {
+        let partitions = [DeleteRecordsPartition {
+            partition_index: self.partition,
+            offset: self.before,
+            ..tags
+        }];
+        let topics = [DeleteRecordsTopic {
+            name: &self.topic,
+            partitions: Array::from(&partitions),
+        }];
+        let request = DeleteRecordsRequest {
+            topics: Array::from(&topics),
+            timeout_ms: CHANGE_TIMEOUT_MS,
+        };
+        request.encode(version, out)
+    }
+}
+
 impl Call for DeleteRecords {
     const API: ApiKey = ApiKey::DeleteRecords;
     /// The partition's log start afterwards.
     type Answer = i64;
 
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        let partitions = [DeleteRecordsPartition {
-            partition_index: self.partition,
-            offset: self.before,
-            ..Default::default()
-        }];
-        let topics = [DeleteRecordsTopic {
-            name: &self.topic,
-            partitions: Array::from(&partitions),
-        }];
-        DeleteRecordsRequest {
-            topics: Array::from(&topics),
-            timeout_ms: CHANGE_TIMEOUT_MS,
-        }
-        .encode(version, out)
+        self.encode_with(DeleteRecordsPartition::default(), version, out)
     }
 
     fn decode(&self, version: i16, body: &[u8]) -> Result<i64, AnswerError> {

@@ -154,6 +154,10 @@ impl Call for ShareFetch {
     const API: ApiKey = ApiKey::ShareFetch;
     type Answer = Vec<SharedPartition>;
 
+    fn held_ms(&self) -> i32 {
+        self.max_wait_ms
+    }
+
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         let session = &self.session;
         let ranges = session.ranges(|first_offset, last_offset, acknowledge_types| {

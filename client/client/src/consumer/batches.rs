@@ -9,8 +9,8 @@ use highwater_base::record_batch::{
 use highwater_wire::compression::{Codec, decompress};
 use highwater_wire::records::{Record, RecordIterator};
 
-use super::Fetched;
 use super::bodies::Piece;
+use super::{Fetched, Position};
 use crate::record::FetchedRecord;
 
 /// Bytes and the offset behind the whole batches at the front of `bytes`; what follows is cut off.
@@ -113,6 +113,8 @@ impl Unpacked {
 pub struct FetchedBatch {
     pub topic: Rc<str>,
     pub partition: i32,
+    /// The position after its records.
+    pub end: Position,
     pub(super) unpacked: Unpacked,
     pub(super) keeps_batch: bool,
 }

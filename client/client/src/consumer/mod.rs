@@ -7,8 +7,11 @@
 //! A broker sends whole batches, so the first may begin before the wanted offset: those records are
 //! skipped here. The last may be cut: it is fetched again.
 //!
-//! A failure that may pass is waited out, partition by partition, and `trouble` names it meanwhile;
-//! one that does not pass by itself ends the partition and becomes an error of `poll`.
+//! A position counts in one topic id and one history of leaders. Fetches name the id, and the first one to
+//! each leader names the epoch of the last record, so the consumer notices a new topic and a truncated log.
+//!
+//! Failures are retried partition by partition, and `trouble` names them meanwhile. Only corrupt data, or
+//! a lost position without `out_of_range`, ends a partition.
 //!
 //! The driver calls: `assign`; `poll_request` until it is `None`; `handle_offsets`,
 //! `handle_fetch` or `handle_failure` for each; `take_metadata_wanted`; `poll`.
@@ -18,8 +21,10 @@ pub mod aborted;
 pub(crate) mod batches;
 mod bodies;
 mod fetches;
+mod look_ups;
 mod nearest;
 mod partition;
+mod position;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -28,16 +33,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::SystemTime;
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::Now;
 
 pub use self::batches::FetchedBatch;
+pub use self::position::{Position, Reset, ResetCause};
 pub use highwater_wire::records::{Record, RecordHeader};
 
-use self::nearest::Source;
-use self::partition::Partition;
+use self::partition::{Partition, Stage};
 use crate::Isolation;
-use crate::calls::{ListOffsets, OffsetAt, OffsetSpec};
-use crate::error::{ClientError, ErrorKind};
+use crate::calls::{ListOffsets, OffsetSpec};
+use crate::error::{Action, ClientError, Request, action};
 use crate::metadata::MetadataCache;
 use crate::record::FetchedRecord;
 
@@ -81,7 +86,8 @@ pub struct ConsumerSettings {
     /// Where this consumer stands, by the names that brokers have for their racks. The leader may then send
     /// it to a nearer replica.
     pub rack: Option<String>,
-    /// Where a partition goes on whose next record is not there any more; `None` fails it.
+    /// With `None` a partition fails if its position is no longer valid. Otherwise it goes on at the first
+    /// record that it has not read, and at this place only if its offset lies beyond the end.
     pub out_of_range: Option<OffsetSpec>,
     /// Records come with the bytes of their batch.
     pub keeps_batches: bool,
@@ -124,7 +130,7 @@ pub enum ConsumerRequest {
         broker: i32,
         call: ListOffsets,
     },
-    /// Encode with `encode_fetch`, answer with `handle_fetch`.
+    /// Encode with `encode_fetch`, in a version up to `fetch_version_max`; answer with `handle_fetch`.
     Fetch { request: u64, broker: i32 },
 }
 
@@ -150,6 +156,11 @@ pub struct Consumer {
     turn: usize,
     /// A poll has made room for another fetch.
     has_new_room: bool,
+    has_new_start: bool,
+    /// At most one for each assigned partition.
+    resets: BTreeMap<(Rc<str>, i32), Reset>,
+    /// By broker: until when a quota forbids fetches (KIP-219).
+    throttled_until_ns: BTreeMap<i32, u64>,
     metadata_wanted: BTreeSet<Rc<str>>,
 }
 
@@ -166,34 +177,90 @@ impl Consumer {
             bodies: bodies::Bodies::default(),
             turn: 0,
             has_new_room: false,
+            has_new_start: false,
+            resets: BTreeMap::new(),
+            throttled_until_ns: BTreeMap::new(),
             metadata_wanted: BTreeSet::new(),
         }
     }
 
-    /// Adds a partition; once per partition.
+    /// Adds a partition, or moves one that there is.
     pub fn assign(&mut self, topic: &str, partition: i32, start: Start) {
-        let added = Partition::new(topic, partition, start);
+        match start {
+            Start::At(spec) => self.replace(topic, partition).stage = Stage::LookingUp(spec),
+            Start::Offset(offset) => {
+                let former = self
+                    .assigned(topic, partition)
+                    .map(|at| &self.partitions[at]);
+                let position = former.and_then(|it| it.position_back_at(offset));
+                self.assign_at(topic, partition, position.unwrap_or(Position::at(offset)));
+            }
+        }
+    }
+
+    /// The same at a position, which the leader verifies.
+    pub fn assign_at(&mut self, topic: &str, partition: i32, position: Position) {
+        let added = self.replace(topic, partition);
+        added.place = position;
+        added.go_to(position.offset, position.epoch);
+    }
+
+    /// Adds a partition that waits until it is assigned with its start.
+    pub fn reserve(&mut self, topic: &str, partition: i32) {
+        self.replace(topic, partition);
+    }
+
+    /// The partitions that wait for their start.
+    pub fn reserved(&self) -> impl Iterator<Item = (&str, i32)> {
+        let waiting = self
+            .partitions
+            .iter()
+            .filter(|it| it.stage == Stage::Reserved);
+        waiting.map(|it| (&*it.topic, it.index))
+    }
+
+    /// A partition without a start. It stays paused if it was.
+    fn replace(&mut self, topic: &str, partition: i32) -> &mut Partition {
+        let mut added = Partition::reserved(topic, partition);
+        added.is_paused = self.set_paused(topic, partition, false);
+        self.unassign(topic, partition);
+
         // Requests know partitions by their place, so one with an outstanding request keeps it.
-        let free = |one: &&mut Partition| one.is_released() && !one.requested;
-        match self.partitions.iter_mut().find(free) {
-            Some(place) => *place = added,
-            None => self.partitions.push(added),
+        let is_free = |one: &Partition| one.is_released() && !one.requested;
+        match self.partitions.iter().position(is_free) {
+            Some(at) => {
+                self.partitions[at] = added;
+                &mut self.partitions[at]
+            }
+            None => self.partitions.push_mut(added),
         }
     }
 
     /// Takes a partition away. What was fetched is dropped, what is under way is ignored.
     pub fn unassign(&mut self, topic: &str, partition: i32) {
-        for one in &mut self.partitions {
-            if *one.topic == *topic && one.index == partition {
-                one.release();
-            }
+        if let Some(at) = self.assigned(topic, partition) {
+            let gone = &mut self.partitions[at];
+            self.resets.remove(&(Rc::clone(&gone.topic), partition));
+            gone.release();
         }
     }
 
     /// The next offset the caller will see, where it is known.
     #[must_use]
     pub fn position(&self, topic: &str, partition: i32) -> Option<i64> {
+        self.full_position(topic, partition).map(|it| it.offset)
+    }
+
+    /// The same with its epoch and topic id.
+    #[must_use]
+    pub fn full_position(&self, topic: &str, partition: i32) -> Option<Position> {
         self.partitions[self.assigned(topic, partition)?].position()
+    }
+
+    /// The position from which a partition has been read without a jump.
+    #[must_use]
+    pub fn origin(&self, topic: &str, partition: i32) -> Option<Position> {
+        self.partitions[self.assigned(topic, partition)?].origin
     }
 
     /// The place of an assigned partition.
@@ -203,16 +270,24 @@ impl Consumer {
         self.partitions.iter().position(known)
     }
 
-    /// Whether every partition was read up to its high-water mark as last received.
+    /// Whether every partition was read up to its high-water mark as last received. A failed one was not.
     #[must_use]
     pub fn reached_end(&self) -> bool {
         self.partitions.iter().all(Partition::reached_end)
     }
 
+    /// The error of a failed partition, once all others have reached their end.
+    #[must_use]
+    pub fn failure_before_end(&self) -> Option<&ClientError> {
+        let mut behind = self.partitions.iter().filter(|it| !it.reached_end());
+        let failure = behind.clone().next()?.setback.trouble.as_ref();
+        failure.filter(|_| behind.all(|it| it.stage == Stage::Failed))
+    }
+
     /// Records between where the caller is and the high-water marks as last received.
     #[must_use]
     pub fn lag(&self) -> u64 {
-        let lag = |it: &Partition| u64::try_from(it.high_water_mark? - it.position()?).ok();
+        let lag = |it: &Partition| u64::try_from(it.high_water_mark? - it.position()?.offset).ok();
         self.partitions.iter().filter_map(lag).sum()
     }
 
@@ -231,13 +306,13 @@ impl Consumer {
     /// Ends the backoff of partitions that have had an election since their last fetch.
     fn follow_new_leaders(&mut self, now: Now, metadata: &MetadataCache) {
         for partition in &mut self.partitions {
-            if !now.reached(partition.retry_at_ns)
+            if !now.reached(partition.setback.retry_at_ns)
                 && partition.leader_epoch >= 0
                 && let Ok((_, epoch)) = metadata.leader(&partition.topic, partition.index)
                 && epoch > partition.leader_epoch
             {
                 partition.leader_epoch = epoch;
-                partition.retry_at_ns = 0;
+                partition.setback.retry_at_ns = 0;
             }
         }
     }
@@ -262,127 +337,20 @@ impl Consumer {
         std::mem::take(&mut self.has_new_room)
     }
 
-    fn poll_offsets(
-        &mut self,
-        now: Now,
-        metadata: &MetadataCache,
-        may_use: &mut dyn FnMut(i32) -> bool,
-    ) -> Option<ConsumerRequest> {
-        let mut chosen: Option<(Rc<str>, OffsetSpec, i32)> = None;
-        let mut members = Vec::new();
-        for at in 0..self.partitions.len() {
-            let Some(spec) = self.partitions[at].to_look_up(now) else {
-                continue;
-            };
-            let Some((leader, _)) = self.leader_of(at, now, metadata) else {
-                continue;
-            };
-            let topic = Rc::clone(&self.partitions[at].topic);
-            let this = (topic, spec, leader);
-            if chosen.is_none() && may_use(leader) {
-                chosen = Some(this.clone());
-            }
-            if chosen.as_ref() == Some(&this) {
-                members.push(at);
-            }
-        }
-        let (topic, spec, broker) = chosen?;
-        let partitions = members
-            .iter()
-            .map(|at| self.partitions[*at].index)
-            .collect();
-        let call = ListOffsets {
-            topic: topic.to_string(),
-            partitions,
-            spec,
-        };
-        let request = self.start(broker, false, members);
-        Some(ConsumerRequest::Offsets {
-            request,
-            broker,
-            call,
-        })
-    }
-
-    fn poll_fetch(
-        &mut self,
-        now: Now,
-        metadata: &MetadataCache,
-        may_use: &mut dyn FnMut(i32) -> bool,
-    ) -> Option<ConsumerRequest> {
-        let mut chosen = None;
-        let mut members = Vec::new();
-        for at in 0..self.partitions.len() {
-            if !self.partitions[at].to_fetch(now) {
-                continue;
-            }
-            let Some((leader, epoch)) = self.leader_of(at, now, metadata) else {
-                continue;
-            };
-            if let Err(error) = self.check_topic_id(at, metadata) {
-                self.trouble_at(now, at, error);
-                continue;
-            }
-            let broker = match self.partitions[at].source(now, may_use) {
-                Source::Leader => leader,
-                Source::Replica(broker) => broker,
-                Source::Nobody => continue,
-            };
-            let mut fetches = self.outstanding.values().filter(|one| one.is_fetch);
-            if fetches.any(|one| one.broker == broker) {
-                continue;
-            }
-            if chosen.is_none() && may_use(broker) {
-                chosen = Some(broker);
-            }
-            if chosen == Some(broker) {
-                self.partitions[at].leader_epoch = epoch;
-                members.push(at);
-            }
-        }
-        let broker = chosen?;
-        if self.partitions.len() > 1 {
-            self.sessions
-                .entry(broker)
-                .or_default()
-                .begin(&self.partitions, &members);
-        }
-        let request = self.start(broker, true, members);
-        Some(ConsumerRequest::Fetch { request, broker })
-    }
-
-    /// A position means nothing in a later topic of the same name.
-    fn check_topic_id(&mut self, at: usize, metadata: &MetadataCache) -> Result<(), ClientError> {
-        let partition = &mut self.partitions[at];
-        let id = metadata.topic(&partition.topic).map(|it| it.id);
-        match id.filter(|id| id.0 != [0; 16]) {
-            Some(id) if *partition.topic_id.get_or_insert(id) != id => ClientError::check(
-                &partition.subject(),
-                ErrorCode::OffsetOutOfRange.code(),
-                Some("the topic was deleted and created again"),
-            ),
-            _ => Ok(()),
-        }
-    }
-
     fn leader_of(&mut self, at: usize, now: Now, metadata: &MetadataCache) -> Option<(i32, i32)> {
+        let partition = &self.partitions[at];
+        let error = match metadata.leader(&partition.topic, partition.index) {
+            Ok(leader) => return Some(leader),
+            Err(error) => error,
+        };
+
+        self.trouble_at(now, at, error);
         let partition = &mut self.partitions[at];
-        match metadata.leader(&partition.topic, partition.index) {
-            Ok(leader) => Some(leader),
-            Err(error) => {
-                if error.kind() == ErrorKind::Fatal && metadata.topic(&partition.topic).is_some() {
-                    partition.fail(error);
-                    return None;
-                }
-                partition.back_off(now, error);
-                if metadata.is_unheard_of(&partition.topic) {
-                    // Its first look-up is under way.
-                    partition.trouble = None;
-                }
-                self.metadata_wanted.insert(Rc::clone(&partition.topic));
-                None
-            }
+        if metadata.is_unheard_of(&partition.topic) {
+            // Its first look-up is under way.
+            partition.setback.trouble = None;
         }
+        None
     }
 
     fn start(&mut self, broker: i32, is_fetch: bool, partitions: Vec<usize>) -> u64 {
@@ -411,20 +379,6 @@ impl Consumer {
         members
     }
 
-    /// Takes the answer to a look-up of offsets.
-    pub fn handle_offsets(&mut self, now: Now, request: u64, answer: Vec<OffsetAt>) {
-        for at in self.end(request) {
-            let index = self.partitions[at].index;
-            match answer.iter().find(|one| one.partition == index) {
-                Some(found) => match &found.offset {
-                    Ok(offset) => self.partitions[at].found(*offset),
-                    Err(error) => self.trouble_at(now, at, error.clone()),
-                },
-                None => self.partitions[at].left_out(now),
-            }
-        }
-    }
-
     /// A request got no answer that can be used: the connection broke, time ran out, or the two
     /// sides do not understand each other.
     pub fn handle_failure(&mut self, now: Now, request: u64, error: &ClientError) {
@@ -439,7 +393,7 @@ impl Consumer {
     pub fn trouble(&self) -> Option<&ClientError> {
         self.partitions
             .iter()
-            .find_map(|partition| partition.trouble.as_ref())
+            .find_map(|partition| partition.setback.trouble.as_ref())
     }
 
     fn trouble_at(&mut self, now: Now, at: usize, error: ClientError) {
@@ -447,24 +401,19 @@ impl Consumer {
         if partition.is_released() {
             return;
         }
-        if partition.nearest.take().is_some() {
-            partition.back_off(now, error);
-            self.metadata_wanted.insert(Rc::clone(&partition.topic));
-            return;
-        }
-        if let Some(spec) = self.settings.out_of_range
-            && error.code() == Some(ErrorCode::OffsetOutOfRange)
-        {
-            partition.go_on_at(now, spec, error);
-            return;
-        }
-        // A topic that metadata listed and its leader does not know yet, or not any more.
-        let moved = error.code() == Some(ErrorCode::UnknownTopicOrPartition);
-        if error.kind() == ErrorKind::Retriable || moved {
-            partition.back_off(now, error);
-            self.metadata_wanted.insert(Rc::clone(&partition.topic));
-        } else {
-            partition.fail(error);
+
+        // Only the leader decides what is an error.
+        let action = match partition.nearest.take() {
+            Some(_) => Action::Relocate,
+            None => action(Request::Fetch, &error),
+        };
+        match action {
+            Action::Reposition => self.out_of_range(now, at, error),
+            Action::Fail => partition.fail(error),
+            _ => {
+                partition.setback.failed(now, action, error);
+                self.metadata_wanted.insert(Rc::clone(&partition.topic));
+            }
         }
     }
 
@@ -472,9 +421,9 @@ impl Consumer {
     /// yet.
     ///
     /// # Errors
-    /// A partition that cannot go on: its offset is out of range, its data is unreadable, or it
-    /// does not exist. Returned once, after the records that came before; the other partitions go
-    /// on.
+    /// A partition cannot go on, because its offset is out of range or its data is corrupt. That is
+    /// returned once, after the records that came before. Or a broker keeps rejecting a partition, as for a
+    /// missing right. That is returned every ten seconds, and reading goes on once it has passed.
     pub fn poll(&mut self) -> Result<Option<Fetched>, ClientError> {
         Ok(self.poll_batch()?.map(Fetched::from))
     }
@@ -505,8 +454,9 @@ impl Consumer {
         let partitions = self.partitions.iter();
         let waits = partitions.flat_map(|partition| {
             let nearest = partition.nearest.map(|it| it.deadline_ns());
-            std::iter::once(partition.retry_at_ns).chain(nearest)
+            std::iter::once(partition.setback.retry_at_ns).chain(nearest)
         });
+        let waits = waits.chain(self.throttled_until_ns.values().copied());
         waits.filter(|at| !now.reached(*at)).min()
     }
 

@@ -3,28 +3,27 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use highwater_base::{Now, TopicId};
+use highwater_base::mutants::mutant;
+use highwater_base::{ErrorCode, Now};
 
 use super::aborted::Aborted;
 use super::batches::{Unpacked, whole_batches};
 use super::bodies::Piece;
 use super::nearest::{Nearest, Source};
-use super::{ConsumerSettings, FetchedBatch, Start};
+use super::{ConsumerSettings, FetchedBatch, Position, ResetCause};
 use crate::calls::OffsetSpec;
-use crate::error::ClientError;
+use crate::error::{Action, ClientError, Setback};
 
 /// Answers kept per partition: the one the caller works on and the next.
 const CHUNKS_MAX: usize = 2;
-/// Waits before another attempt, doubled up to the maximum.
-const BACKOFF_MIN_MS: u64 = 50;
-const BACKOFF_MAX_MS: u64 = 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
+    /// The caller has yet to say where it starts.
+    Reserved,
     /// The start offset is to be looked up.
     LookingUp(OffsetSpec),
-    /// `position` is what the caller sees next, `fetch_offset` what is fetched next.
-    Fetching { position: i64, fetch_offset: i64 },
+    Fetching,
     /// Cannot go on, and the caller knows.
     Failed,
     /// Taken away; its place may be used again.
@@ -42,48 +41,53 @@ pub(super) struct Partition {
     pub topic: Rc<str>,
     pub index: i32,
     pub stage: Stage,
+    /// What the caller sees next, and what is fetched next. Both count only once the start is known.
+    pub place: Position,
+    pub fetch_offset: i64,
+    /// From this offset up to `place`, all records are known to be of its epoch.
+    epoch_start: i64,
+    /// The position that it was given or has looked up last.
+    pub origin: Option<Position>,
+    /// While a reset looks up an offset: the one that was reached, and what has become of it.
+    pub left: Option<(i64, ResetCause)>,
     /// A request that concerns it is outstanding.
     pub requested: bool,
     pub is_paused: bool,
-    /// The leader epoch that the last fetch named.
+    /// The leader epoch that the last request named.
     pub leader_epoch: i32,
-    /// The id of the topic in which its position counts, once that is known.
-    pub topic_id: Option<TopicId>,
+    /// The leader epoch in whose log the position is known to be valid.
+    verified_in: i32,
     pub high_water_mark: Option<i64>,
+    /// The broker that the last fetch went to.
+    pub broker: Option<i32>,
     /// Another replica than the leader that it is read from.
     pub nearest: Option<Nearest>,
-    pub retry_at_ns: u64,
-    /// Why the next attempt waits, until one succeeds.
-    pub trouble: Option<ClientError>,
+    pub setback: Setback,
     /// Why it cannot go on; returned when the caller has seen what was fetched before.
     failure: Option<ClientError>,
-    backoff_ms: u64,
     chunks: VecDeque<Chunk>,
 }
 
 impl Partition {
-    pub fn new(topic: &str, index: i32, start: Start) -> Partition {
-        let stage = match start {
-            Start::At(spec) => Stage::LookingUp(spec),
-            Start::Offset(offset) => Stage::Fetching {
-                position: offset,
-                fetch_offset: offset,
-            },
-        };
+    pub fn reserved(topic: &str, index: i32) -> Partition {
         Partition {
             topic: Rc::from(topic),
             index,
-            stage,
+            stage: Stage::Reserved,
+            place: Position::at(0),
+            fetch_offset: 0,
+            epoch_start: 0,
+            origin: None,
+            left: None,
             requested: false,
             is_paused: false,
             leader_epoch: -1,
-            topic_id: None,
+            verified_in: -1,
             high_water_mark: None,
+            broker: None,
             nearest: None,
-            retry_at_ns: 0,
-            trouble: None,
+            setback: Setback::default(),
             failure: None,
-            backoff_ms: 0,
             chunks: VecDeque::new(),
         }
     }
@@ -92,38 +96,81 @@ impl Partition {
         format!("{}-{}", self.topic, self.index)
     }
 
-    pub fn position(&self) -> Option<i64> {
-        match self.stage {
-            Stage::Fetching { position, .. } => Some(position),
-            Stage::LookingUp(_) | Stage::Failed | Stage::Released => None,
-        }
+    pub fn position(&self) -> Option<Position> {
+        (self.stage == Stage::Fetching).then_some(self.place)
+    }
+
+    /// Goes on at an offset that is valid for the leader of the last request, if there was one.
+    pub fn go_to(&mut self, offset: i64, epoch: i32) {
+        self.stage = Stage::Fetching;
+        (self.place.offset, self.place.epoch) = (offset, epoch);
+        (self.fetch_offset, self.epoch_start) = (offset, offset);
+        self.origin = Some(self.place);
+        self.verified_in = self.leader_epoch;
+        self.high_water_mark = None;
+    }
+
+    /// An earlier offset with this one's epoch and topic id, if the records between share them.
+    pub fn position_back_at(&self, offset: i64) -> Option<Position> {
+        let known = self
+            .position()
+            .filter(|it| (self.epoch_start..=it.offset).contains(&offset));
+        known.map(|it| Position { offset, ..it })
     }
 
     pub fn reached_end(&self) -> bool {
         match (self.stage, self.high_water_mark) {
-            (Stage::Fetching { position, .. }, Some(end)) => position >= end,
-            (Stage::Failed | Stage::Released, _) => true,
-            (Stage::Fetching { .. } | Stage::LookingUp(_), _) => false,
+            (Stage::Released, _) => true,
+            (Stage::Fetching, Some(end)) => self.place.offset >= end && self.failure.is_none(),
+            (Stage::Failed, _) => mutant("U05"),
+            _ => false,
         }
     }
 
     pub fn to_look_up(&self, now: Now) -> Option<OffsetSpec> {
         match self.stage {
             Stage::LookingUp(spec) if self.may_request(now) => Some(spec),
-            Stage::LookingUp(_) | Stage::Fetching { .. } | Stage::Failed | Stage::Released => None,
+            _ => None,
         }
     }
 
     pub fn to_fetch(&self, now: Now) -> bool {
-        matches!(self.stage, Stage::Fetching { .. })
-            && self.may_request(now)
-            && !self.is_paused
-            && self.has_room()
+        self.stage == Stage::Fetching && self.may_request(now) && !self.is_paused && self.has_room()
     }
 
     /// Whether another response may be fetched ahead.
     pub fn has_room(&self) -> bool {
         self.chunks.len() < CHUNKS_MAX
+    }
+
+    pub fn has_unread(&self) -> bool {
+        !self.chunks.is_empty()
+    }
+
+    /// Whether the next fetch has to ask the leader if its log still has the position.
+    pub fn is_unverified(&self) -> bool {
+        self.place.epoch >= 0 && self.verified_in != self.leader_epoch && !mutant("U06")
+    }
+
+    /// The next fetch is for a leader of this epoch.
+    pub fn follow(&mut self, leader_epoch: i32) {
+        self.leader_epoch = leader_epoch;
+
+        // The new leader may lack what was fetched ahead, and only it can tell.
+        if self.verified_in != leader_epoch {
+            self.chunks.clear();
+            self.fetch_offset = self.place.offset;
+            self.nearest = None;
+        }
+    }
+
+    /// Up to where a log in which `epoch` ends at `end` has the records that were read.
+    pub fn common_end(&self, epoch: i32, end: i64) -> i64 {
+        let lacks_own_epoch = epoch < self.place.epoch;
+        match lacks_own_epoch {
+            true => end.min(self.epoch_start),
+            false => end.min(self.place.offset),
+        }
     }
 
     /// Whom to fetch from now.
@@ -137,7 +184,7 @@ impl Partition {
     }
 
     fn may_request(&self, now: Now) -> bool {
-        !self.requested && self.failure.is_none() && now.reached(self.retry_at_ns)
+        !self.requested && self.failure.is_none() && now.reached(self.setback.retry_at_ns)
     }
 
     pub fn is_released(&self) -> bool {
@@ -148,44 +195,31 @@ impl Partition {
     pub fn release(&mut self) {
         self.stage = Stage::Released;
         self.chunks.clear();
-        self.trouble = None;
+        self.setback = Setback::default();
         self.failure = None;
     }
 
-    /// Goes on elsewhere, as soon as the caller has seen what was fetched before.
-    pub fn go_on_at(&mut self, now: Now, spec: OffsetSpec, why: ClientError) {
-        if self.chunks.is_empty() {
-            self.stage = Stage::LookingUp(spec);
-            self.topic_id = None;
+    /// A fetch has succeeded, so the position is valid in the leader's log.
+    pub fn confirm(&mut self) {
+        self.setback.succeeded();
+        self.verified_in = self.leader_epoch;
+        if self.place.epoch < 0 {
+            (self.place.epoch, self.epoch_start) = (self.leader_epoch, self.place.offset);
         }
-        self.back_off(now, why);
-    }
-
-    /// The start offset was looked up; where no record is that late, the end is next.
-    pub fn found(&mut self, offset: Option<i64>) {
-        if self.is_released() {
-            return;
-        }
-        self.stage = match offset {
-            Some(offset) => Stage::Fetching {
-                position: offset,
-                fetch_offset: offset,
-            },
-            None => Stage::LookingUp(OffsetSpec::End),
-        };
-        self.calm();
-    }
-
-    /// An attempt succeeded.
-    pub fn calm(&mut self) {
-        self.backoff_ms = 0;
-        self.trouble = None;
     }
 
     /// It cannot go on.
     pub fn fail(&mut self, why: ClientError) {
         self.failure = Some(why);
-        self.trouble = None;
+        self.setback.progressed();
+    }
+
+    pub fn invalid_position(&self, cause: ResetCause) -> ClientError {
+        ClientError::Broker {
+            subject: self.subject(),
+            code: ErrorCode::OffsetOutOfRange,
+            detail: Some(cause.describe().to_owned()),
+        }
     }
 
     /// An answer leaves it out, which must not make us send the request again at once.
@@ -198,9 +232,7 @@ impl Partition {
     }
 
     pub fn back_off(&mut self, now: Now, why: ClientError) {
-        self.trouble = Some(why);
-        self.backoff_ms = (self.backoff_ms * 2).clamp(BACKOFF_MIN_MS, BACKOFF_MAX_MS);
-        self.retry_at_ns = now.plus_ms(self.backoff_ms);
+        self.setback.failed(now, Action::Retry, why);
     }
 
     /// Keeps the whole batches of an answer.
@@ -210,17 +242,10 @@ impl Partition {
         bytes: &[u8],
         aborted: Aborted,
     ) -> Result<(), ClientError> {
-        self.calm();
-        let Stage::Fetching {
-            position,
-            fetch_offset,
-        } = self.stage
-        else {
-            return Ok(());
-        };
+        self.confirm();
         let corrupt = |reason| ClientError::CorruptBatch {
             subject: self.subject(),
-            offset: fetch_offset,
+            offset: self.fetch_offset,
             reason,
         };
         let (end, next_offset) = whole_batches(bytes).map_err(corrupt)?;
@@ -234,7 +259,7 @@ impl Partition {
             )));
         };
         // Batches that all end before the wanted offset would be fetched for ever.
-        if next_offset <= fetch_offset {
+        if next_offset <= self.fetch_offset {
             return Err(corrupt(format!(
                 "the broker sent batches that end at {next_offset}"
             )));
@@ -244,10 +269,7 @@ impl Partition {
             aborted,
         };
         self.chunks.push_back(chunk);
-        self.stage = Stage::Fetching {
-            position,
-            fetch_offset: next_offset,
-        };
+        self.fetch_offset = next_offset;
         Ok(())
     }
 
@@ -264,10 +286,11 @@ impl Partition {
             Err(error) => self.failure = Some(error),
         }
         let Some(error) = self.failure.take() else {
-            return Ok(None);
+            return self.setback.take_report().map(|()| None);
         };
         self.stage = Stage::Failed;
         self.chunks.clear();
+        self.setback.trouble = Some(error.clone());
         Err(error)
     }
 
@@ -275,33 +298,32 @@ impl Partition {
         &mut self,
         settings: &ConsumerSettings,
     ) -> Result<Option<FetchedBatch>, ClientError> {
-        let Stage::Fetching {
-            position,
-            fetch_offset,
-        } = &mut self.stage
-        else {
-            return Ok(None);
-        };
         while let Some(chunk) = self.chunks.front_mut() {
-            let unpacked =
-                Unpacked::new(chunk.unread.clone(), *position, settings.unpacked_bytes_max);
+            let from = self.place.offset;
+            let unpacked = Unpacked::new(chunk.unread.clone(), from, settings.unpacked_bytes_max);
             let unpacked = unpacked.map_err(|reason| ClientError::CorruptBatch {
                 subject: format!("{}-{}", self.topic, self.index),
-                offset: *position,
+                offset: from,
                 reason,
             })?;
             let header = unpacked.header;
             chunk.unread.range.start += header.total_bytes();
             let is_aborted = chunk.aborted.hides(&header);
-            *position = header.next_offset().0.max(*position);
-            *fetch_offset = (*fetch_offset).max(*position);
             if chunk.unread.range.is_empty() {
                 self.chunks.pop_front();
             }
+
+            if header.partition_leader_epoch != self.place.epoch {
+                (self.place.epoch, self.epoch_start) = (header.partition_leader_epoch, from);
+            }
+            self.place.offset = header.next_offset().0.max(from);
+            self.fetch_offset = self.fetch_offset.max(self.place.offset);
+
             if unpacked.count > 0 && !is_aborted {
                 return Ok(Some(FetchedBatch {
                     topic: Rc::clone(&self.topic),
                     partition: self.index,
+                    end: self.place,
                     unpacked,
                     keeps_batch: settings.keeps_batches,
                 }));

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use super::partition::{Partition, Stage};
+use highwater_base::TopicId;
+
+use super::partition::Partition;
 
 /// What the broker remembers of a partition.
 #[derive(Debug)]
 struct Known {
-    /// The fetch offset and the leader epoch.
-    position: Option<(i64, i32)>,
+    /// The fetch offset, the leader epoch, and whether the broker has to verify the offset.
+    position: Option<(i64, i32, bool)>,
+    topic_id: TopicId,
     /// The last request that had the partition.
     epoch: i32,
 }
@@ -23,7 +26,7 @@ pub(super) struct Session {
     /// The partitions that the current request names, by their position in the consumer.
     pub changed: Vec<usize>,
     /// Those that it removes.
-    pub forgotten: Vec<(Rc<str>, i32)>,
+    pub forgotten: Vec<(Rc<str>, TopicId, i32)>,
 }
 
 impl Session {
@@ -40,14 +43,16 @@ impl Session {
         self.changed.clear();
         for at in members {
             let partition = &partitions[*at];
-            let Stage::Fetching { fetch_offset, .. } = partition.stage else {
-                continue;
-            };
             let known = self.known.entry(key(partition)).or_insert(Known {
                 position: None,
+                topic_id: partition.place.topic_id,
                 epoch: 0,
             });
-            let position = (fetch_offset, partition.leader_epoch);
+            let position = (
+                partition.fetch_offset,
+                partition.leader_epoch,
+                partition.is_unverified(),
+            );
             known.epoch = self.epoch;
             if known.position.replace(position) != Some(position) {
                 self.changed.push(*at);
@@ -56,7 +61,7 @@ impl Session {
         self.forgotten.clear();
         self.known.retain(|key, it| {
             self.forgotten
-                .extend((it.epoch != self.epoch).then(|| key.clone()));
+                .extend((it.epoch != self.epoch).then(|| (Rc::clone(&key.0), it.topic_id, key.1)));
             it.epoch == self.epoch
         });
     }

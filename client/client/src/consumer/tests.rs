@@ -1,13 +1,16 @@
 //! Stories of a consumer and a scripted broker: start offsets, skipping, prefetching, failures.
 
+mod positions;
+
 use highwater_base::record_batch::patch_offset_and_epoch;
-use highwater_base::{Epoch, Offset};
+use highwater_base::{Epoch, ErrorCode, Offset};
 use highwater_wire::Array;
 use highwater_wire::compression::Codec;
 use highwater_wire::fetch::{FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData};
 use highwater_wire::records::RecordBatchBuilder;
 
 use super::*;
+use crate::calls::OffsetAt;
 use crate::metadata::tests::answer;
 
 const VERSION: i16 = 12;
@@ -231,6 +234,7 @@ fn a_start_in_time_falls_back_to_the_end() {
             partition: 0,
             offset: Ok(offset),
             timestamp: -1,
+            leader_epoch: -1,
         }]
     };
     let Some(ConsumerRequest::Offsets {
@@ -346,7 +350,7 @@ fn damage_is_an_error_with_its_place() {
 }
 
 #[test]
-fn a_failure_that_no_retry_mends_is_returned_and_not_retried() {
+fn a_failure_that_needs_a_person_is_returned_and_retried() {
     let fatal = [
         ClientError::NoCommonVersion {
             api: "Fetch".to_string(),
@@ -370,7 +374,7 @@ fn a_failure_that_no_retry_mends_is_returned_and_not_retried() {
             story.consumer.handle_failure(story.now, request, &error);
             assert_eq!(story.consumer.poll(), Err(error.clone()));
             story.now.monotonic_ns += 5_000_000_000;
-            assert!(story.poll_request().is_none(), "not requested again");
+            assert!(story.poll_request().is_some(), "the cause may have passed");
         }
     }
 }
@@ -430,7 +434,8 @@ fn what_was_fetched_before_a_failure_is_seen_before_it() {
         "a consumer that starts behind it misses nothing: {error}"
     );
     assert_eq!(story.consumer.poll(), Ok(None), "returned once");
-    assert!(story.consumer.reached_end());
+    assert!(!story.consumer.reached_end());
+    assert_eq!(story.consumer.failure_before_end(), Some(&error));
 }
 
 /// Returns the next fetch's epoch, partitions and forgotten partitions. The response has `records` of

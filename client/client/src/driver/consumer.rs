@@ -16,7 +16,7 @@ use crate::Isolation;
 use crate::calls::{ListOffsets, ListStableOffsets, Target};
 use crate::connection::RequestHead;
 use crate::consumer::{
-    Consumer, ConsumerRequest, ConsumerSettings, FETCH_VERSION_MAX, Fetched, FetchedBatch, Start,
+    Consumer, ConsumerRequest, ConsumerSettings, Fetched, FetchedBatch, Reset, Start,
 };
 use crate::error::ClientError;
 
@@ -90,37 +90,41 @@ impl<R: Runtime> ConsumerHandle<R> {
 
     /// Adds a partition, or moves one that there is.
     pub fn assign(&self, topic: &str, partition: i32, start: Start) {
-        let mut core = self.shared.core.borrow_mut();
-        let is_paused = core.set_paused(topic, partition, false);
-        core.unassign(topic, partition);
-        core.assign(topic, partition, start);
-        core.set_paused(topic, partition, is_paused);
-        drop(core);
+        self.change(|core| core.assign(topic, partition, start));
+    }
+
+    /// Changes what is to be fetched.
+    pub(super) fn change(&self, act: impl FnOnce(&mut Consumer)) {
+        act(&mut self.shared.core.borrow_mut());
         self.shared.work.notify();
+    }
+
+    pub(super) fn with_core<T>(&self, look: impl FnOnce(&mut Consumer) -> T) -> T {
+        look(&mut self.shared.core.borrow_mut())
+    }
+
+    /// A partition that has gone on at another offset because its position was no longer valid, once.
+    pub fn take_reset(&self) -> Option<Reset> {
+        self.with_core(Consumer::take_reset)
     }
 
     /// Neither fetches nor returns an assigned partition until [`Self::resume`].
     pub fn pause(&self, topic: &str, partition: i32) {
-        self.shared
-            .core
-            .borrow_mut()
-            .set_paused(topic, partition, true);
+        // The other partitions of its broker may have waited for it.
+        self.change(|core| _ = core.set_paused(topic, partition, true));
     }
 
     /// Goes on where the partition was paused.
     pub fn resume(&self, topic: &str, partition: i32) {
-        self.shared
-            .core
-            .borrow_mut()
-            .set_paused(topic, partition, false);
-        self.shared.work.notify();
+        self.change(|core| _ = core.set_paused(topic, partition, false));
     }
 
     /// Takes a partition away; what was fetched of it is dropped.
     pub fn unassign(&self, topic: &str, partition: i32) {
-        self.shared.core.borrow_mut().unassign(topic, partition);
+        self.change(|core| core.unassign(topic, partition));
     }
 
+    #[cfg(feature = "tokio")]
     pub(crate) fn is_assigned(&self, topic: &str, partition: i32) -> bool {
         self.shared
             .core
@@ -135,7 +139,7 @@ impl<R: Runtime> ConsumerHandle<R> {
         self.shared.core.borrow().position(topic, partition)
     }
 
-    /// Whether every partition was read up to its high-water mark as last received.
+    /// Whether every partition was read up to its high-water mark as last received. A failed one was not.
     #[must_use]
     pub fn reached_end(&self) -> bool {
         self.shared.core.borrow().reached_end()
@@ -164,11 +168,11 @@ impl<R: Runtime> ConsumerHandle<R> {
     /// # Errors
     /// See [`Consumer::poll`].
     pub fn poll_batch(&self) -> Result<Option<FetchedBatch>, ClientError> {
-        let polled = self.shared.core.borrow_mut().poll_batch()?;
-        if self.shared.core.borrow_mut().take_new_room() || polled.is_some() {
+        let polled = self.shared.core.borrow_mut().poll_batch();
+        if self.shared.core.borrow_mut().take_new_room() || !matches!(polled, Ok(None)) {
             self.shared.work.notify();
         }
-        Ok(polled)
+        polled
     }
 
     /// Waits for the next records.
@@ -197,7 +201,7 @@ impl<R: Runtime> ConsumerHandle<R> {
     /// high-water mark.
     ///
     /// # Errors
-    /// See [`Consumer::poll`].
+    /// See [`Consumer::poll`]. It also fails if a topic has been deleted, since its end would never come.
     pub async fn next_before_end(&self) -> Result<Option<Fetched>, ClientError> {
         Ok(self.next_batch_before_end().await?.map(Fetched::from))
     }
@@ -205,7 +209,7 @@ impl<R: Runtime> ConsumerHandle<R> {
     /// [`Self::next_before_end`] without copying the records.
     ///
     /// # Errors
-    /// See [`Consumer::poll`].
+    /// As [`Self::next_before_end`].
     pub async fn next_batch_before_end(&self) -> Result<Option<FetchedBatch>, ClientError> {
         loop {
             let seen = self.shared.arrived.seen();
@@ -215,12 +219,18 @@ impl<R: Runtime> ConsumerHandle<R> {
             if self.shared.core.borrow().reached_end() {
                 return Ok(None);
             }
+            if let Some(error) = self.shared.core.borrow().failure_before_end() {
+                return Err(error.clone());
+            }
+            if let Some(ClientError::UnknownTopic { topic }) = self.trouble() {
+                self.shared.client.require_topics(&[topic]).await?;
+            }
             self.shared.arrived.changed_since(seen).await;
         }
     }
 
     /// Why records are not coming, where something is in their way, to be shown to a user who
-    /// waits. It passes by itself or becomes an error of [`ConsumerHandle::next`].
+    /// waits. If it needs a person, [`ConsumerHandle::next`] returns it too.
     #[must_use]
     pub fn trouble(&self) -> Option<ClientError> {
         let core = self.shared.core.borrow();
@@ -240,7 +250,8 @@ async fn forward_changes<R: Runtime>(shared: Rc<Shared<R>>) {
 }
 
 async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
-    let mut in_flight = InFlight::new("Fetch", shared.client.request_timeout().as_millis() as u64);
+    let timeout_ms = shared.client.request_timeout().as_millis() as u64;
+    let mut in_flight = InFlight::new("Fetch", timeout_ms + shared.core.borrow().fetch_wait_ms());
     while !shared.ended.get() {
         let seen = shared.work.seen();
         let now = shared.client.now();
@@ -319,10 +330,11 @@ fn send_fetch<R: Runtime>(
             address: format!("broker {broker}"),
             reason: "the link was closed".to_string(),
         })?;
-    let version = link.version(ApiKey::Fetch, FETCH_VERSION_MAX)?;
     let core = shared.core.borrow();
+    let version = link.version(ApiKey::Fetch, core.fetch_version_max(request))?;
     let head = RequestHead::new(ApiKey::Fetch, version);
-    link.send(head, |out| core.encode_fetch(request, version, out))
+    let answer = link.send(head, |out| core.encode_fetch(request, version, out))?;
+    Ok(answer.held_for(Duration::from_millis(core.fetch_wait_ms())))
 }
 
 fn settle<R: Runtime>(shared: &Shared<R>, now: Now, request: u64, link: &Link, outcome: Outcome) {

@@ -9,11 +9,11 @@ use super::client::{Client, RETRY_BACKOFF};
 use super::coordinators::{Coordinators, Responses};
 use super::runtime::Runtime;
 use crate::calls::{
-    Call, Coordinator, DescribeConsumerGroup, DescribeGroup, DescribeShareGroup,
-    DescribeStreamsGroup, DescribedGroup, FindCoordinator, FindTransactionCoordinator, GroupList,
-    ListGroups, ListedGroup, OffsetSpec, ResetShareOffsets, Target,
+    AfterFailure, Attempts, Call, Coordinator, DescribeConsumerGroup, DescribeGroup,
+    DescribeShareGroup, DescribeStreamsGroup, DescribedGroup, FindCoordinator,
+    FindTransactionCoordinator, GroupList, ListGroups, ListedGroup, OffsetSpec, ResetShareOffsets,
 };
-use crate::error::{ClientError, ErrorKind};
+use crate::error::{ClientError, Request};
 use crate::group::TopicPartition;
 
 impl<R: Runtime> Client<R> {
@@ -132,31 +132,22 @@ impl<R: Runtime> Client<R> {
         call: &C,
     ) -> Result<C::Answer, ClientError> {
         let deadline_ns = self.call_deadline_ns();
-        let mut answer_lost = false;
-        loop {
-            let error = match self.call_coordinator_once(find, known, call).await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => error,
-            };
-            let found_done = error.code().filter(|_| answer_lost);
-            if let Some(answer) = found_done.and_then(|code| call.found_done(code)) {
-                return Ok(answer);
+        let mut attempts = Attempts::of(Request::CoordinatorCall);
+        self.limited(async {
+            loop {
+                let error = match self.call_coordinator_once(find, known, call).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(error) => error,
+                };
+                match attempts.failed(call, error) {
+                    AfterFailure::Done(answer) => return Ok(answer),
+                    AfterFailure::Repeat(_) if !self.now().reached(deadline_ns) => {}
+                    AfterFailure::Repeat(error) | AfterFailure::GiveUp(error) => return Err(error),
+                }
+                R::sleep(RETRY_BACKOFF).await;
             }
-            answer_lost |= matches!(
-                error,
-                ClientError::Disconnected { .. } | ClientError::Timeout { .. }
-            );
-            // A topic that is not there, and a damaged log of offsets, stay so.
-            let stays = [
-                Some(ErrorCode::UnknownTopicOrPartition),
-                Some(ErrorCode::KafkaStorageError),
-            ];
-            let passes = error.kind() == ErrorKind::Retriable && !stays.contains(&error.code());
-            if !passes || self.now().reached(deadline_ns) {
-                return Err(error);
-            }
-            R::sleep(RETRY_BACKOFF).await;
-        }
+        })
+        .await
     }
 
     async fn call_coordinator_once<C: Call>(
@@ -167,7 +158,7 @@ impl<R: Runtime> Client<R> {
     ) -> Result<C::Answer, ClientError> {
         let id = match known.take() {
             Some(id) => id,
-            None => self.call(Target::Any, find).await?.id,
+            None => self.ask_any(find).await?.id,
         };
         if self.with_metadata(|metadata| metadata.broker(id).is_none()) {
             self.refresh(Some(Vec::new())).await?;

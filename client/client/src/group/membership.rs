@@ -7,20 +7,21 @@
 //!
 //! Invariants: at most one request besides a heartbeat is outstanding; an answer to one that was
 //! given up is ignored. What the caller holds changes only by a [`Change`] that it has settled, and
-//! no join begins before it has. Failures that pass are waited out with a bounded backoff and
-//! `trouble` names them; a fatal one ends the membership and is in `failure`.
+//! no join begins before it has. Failures are retried with a bounded backoff, and `trouble` names them.
+//! Only a fence ends the membership, and is in `failure`.
 //!
 //! The driver calls: `polled` whenever the caller polls for records; `poll_request` until it is
 //! `None`, with a `handle_` for each; `change` and, when that was carried out, `settled`.
 
 mod answers;
 mod consumer_protocol;
+mod session;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use highwater_base::{ErrorCode, Now};
+use highwater_base::Now;
 
 use super::assignor::{Assignor, RebalanceProtocol};
 use super::protocol::{Subscription, TopicPartition};
@@ -29,11 +30,8 @@ use crate::calls::{
     CommittedOffset, FindCoordinator, Heartbeat, JoinGroup, JoinedGroup, LeaveGroup, OffsetCommit,
     SyncGroup,
 };
-use crate::error::{ClientError, ErrorKind};
+use crate::error::{ClientError, Setback};
 
-/// Waits before another attempt, doubled up to the maximum.
-const BACKOFF_MIN_MS: u64 = 100;
-const BACKOFF_MAX_MS: u64 = 1_000;
 /// No generation yet.
 const GENERATION_NONE: i32 = -1;
 
@@ -98,49 +96,6 @@ enum Stage {
     Ended,
 }
 
-/// What an error means for a member, as Java has it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reaction {
-    /// Send the request to the same coordinator again.
-    Retry,
-    /// The coordinator is another one, or cannot be reached.
-    FindCoordinator,
-    /// Take part in the rebalance that is under way.
-    Rejoin,
-    /// The group went on without us: begin as a new member.
-    StartOver,
-    Fail,
-}
-
-fn reaction(error: &ClientError) -> Reaction {
-    match error.code() {
-        Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::UnstableOffsetCommit) => {
-            Reaction::Retry
-        }
-        Some(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) => {
-            Reaction::FindCoordinator
-        }
-        Some(ErrorCode::RebalanceInProgress) => Reaction::Rejoin,
-        // The last one: a coordinator that came back without the group answers a commit with it.
-        Some(
-            ErrorCode::FencedMemberEpoch
-            | ErrorCode::UnknownMemberId
-            | ErrorCode::IllegalGeneration
-            | ErrorCode::GroupIdNotFound,
-        ) => Reaction::StartOver,
-        Some(_) if error.kind() == ErrorKind::Retriable => Reaction::Retry,
-        Some(_) => Reaction::Fail,
-        // A coordinator that is down for now is waited for, whatever kept it from answering.
-        None => match error {
-            ClientError::Connect { .. }
-            | ClientError::UnknownBroker { .. }
-            | ClientError::Disconnected { .. }
-            | ClientError::Timeout { .. } => Reaction::FindCoordinator,
-            _ => Reaction::Fail,
-        },
-    }
-}
-
 /// The state machine; see the module.
 #[derive(Debug)]
 pub struct Membership {
@@ -166,12 +121,13 @@ pub struct Membership {
     heartbeat: Option<u64>,
     leave: Option<LeaveGroup>,
     request_next: u64,
-    retry_at_ns: u64,
-    backoff_ms: u64,
+    setback: Setback,
+    /// When the outstanding heartbeat or synchronisation was sent, and the last one that succeeded.
+    sent: Now,
+    confirmed: Now,
     heartbeat_at_ns: u64,
     metadata_at_ns: u64,
     poll_before_ns: u64,
-    trouble: Option<ClientError>,
     failure: Option<ClientError>,
     /// Only in the consumer protocol (KIP-848).
     remote: Option<consumer_protocol::Remote>,
@@ -199,12 +155,12 @@ impl Membership {
             heartbeat: None,
             leave: None,
             request_next: 0,
-            retry_at_ns: 0,
-            backoff_ms: 0,
+            setback: Setback::default(),
+            sent: Now::default(),
+            confirmed: Now::default(),
             heartbeat_at_ns: 0,
             metadata_at_ns: 0,
             poll_before_ns: 0,
-            trouble: None,
             failure: None,
             remote: None,
         }
@@ -246,7 +202,16 @@ impl Membership {
     /// What is in the way at the moment and tried again.
     #[must_use]
     pub fn trouble(&self) -> Option<&ClientError> {
-        self.trouble.as_ref()
+        self.setback.trouble.as_ref()
+    }
+
+    /// Returns an error with which the group keeps rejecting the member, such as a missing right. It comes
+    /// every ten seconds, and the member keeps trying.
+    ///
+    /// # Errors
+    /// That error.
+    pub fn take_report(&mut self) -> Result<(), ClientError> {
+        self.setback.take_report()
     }
 
     /// Why the membership ended, where the group ended it.
@@ -387,6 +352,7 @@ impl Membership {
             return None;
         }
         self.leave_when_not_polled(now);
+        self.lose_expired_session(now);
         if self.remote.is_some() && self.rejoin.take().is_some() {
             self.heartbeat_at_ns = 0;
         }
@@ -456,7 +422,7 @@ impl Membership {
         }
         self.heartbeat_at_ns = now.plus_ms(self.settings.heartbeat_interval_ms);
         let request = self.number();
-        self.heartbeat = Some(request);
+        (self.heartbeat, self.sent) = (Some(request), now);
         let what = GroupRequest::Heartbeat(Heartbeat {
             group: self.settings.group.clone(),
             generation: self.generation,
@@ -467,7 +433,7 @@ impl Membership {
     }
 
     fn poll_step(&mut self, now: Now) -> Option<GroupCommand> {
-        if self.outstanding.is_some() || !now.reached(self.retry_at_ns) {
+        if self.outstanding.is_some() || !now.reached(self.setback.retry_at_ns) {
             return None;
         }
         let what = match &self.stage {
@@ -489,8 +455,11 @@ impl Membership {
             Stage::Stable if now.reached(self.metadata_at_ns) => self.look_at_topics()?,
             Stage::Stable | Stage::Preparing { .. } | Stage::Settling { .. } => return None,
         };
-        if matches!(what, GroupRequest::Join(_)) {
-            self.rejoin = None;
+        match what {
+            GroupRequest::Join(_) => self.rejoin = None,
+            // The response to an earlier heartbeat must not pass for one that was sent now.
+            GroupRequest::Sync(_) => (self.heartbeat, self.sent) = (None, now),
+            _ => {}
         }
         let request = self.number();
         self.outstanding = Some(request);
@@ -528,9 +497,13 @@ impl Membership {
     /// The next moment at which something becomes due.
     #[must_use]
     pub fn next_deadline_ns(&self, now: Now) -> Option<u64> {
-        let mut deadlines = vec![self.retry_at_ns];
+        let mut deadlines = vec![self.setback.retry_at_ns];
         if self.generation != GENERATION_NONE {
-            deadlines.extend([self.heartbeat_at_ns, self.poll_before_ns]);
+            deadlines.extend([
+                self.heartbeat_at_ns,
+                self.poll_before_ns,
+                self.session_end_ns(),
+            ]);
         }
         if self.watched.is_some() {
             deadlines.push(self.metadata_at_ns);

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_base::mutants::mutant;
+
 use super::{IDLE_MS, LEAVE_TIMEOUT, Shared};
 use crate::calls::{Call, ConsumerHeartbeat, LeaveGroup};
 use crate::driver::Runtime;
@@ -35,6 +37,7 @@ pub(super) async fn run<R: Runtime>(shared: Rc<Shared<R>>) {
 async fn execute<R: Runtime>(shared: Rc<Shared<R>>, command: GroupCommand) {
     let GroupCommand { request, what } = command;
     let client = &shared.client;
+    let join_ms = shared.membership.borrow().join_timeout_ms();
     match what {
         GroupRequest::FindCoordinator(call) => {
             let found = connect(&shared, &call).await;
@@ -49,17 +52,17 @@ async fn execute<R: Runtime>(shared: Rc<Shared<R>>, command: GroupCommand) {
             membership.handle_metadata(client.now(), request, answer);
         }
         GroupRequest::Join(call) => {
-            let answer = at_coordinator(&shared, &call).await;
+            let answer = send(&shared, &call, join_ms).await;
             let mut membership = shared.membership.borrow_mut();
             membership.handle_join(client.now(), request, answer);
         }
         GroupRequest::Sync(call) => {
-            let answer = at_coordinator(&shared, &call).await;
+            let answer = send(&shared, &call, join_ms).await;
             let mut membership = shared.membership.borrow_mut();
             membership.handle_sync(client.now(), request, answer);
         }
         GroupRequest::Heartbeat(call) => {
-            let answer = at_coordinator(&shared, &call).await;
+            let answer = send_heartbeat(&shared, &call).await;
             let mut membership = shared.membership.borrow_mut();
             membership.handle_heartbeat(client.now(), request, answer);
         }
@@ -68,24 +71,36 @@ async fn execute<R: Runtime>(shared: Rc<Shared<R>>, command: GroupCommand) {
     shared.work.notify();
 }
 
-async fn at_coordinator<R: Runtime, C: Call>(
+async fn send<R: Runtime, C: Call>(
+    shared: &Shared<R>,
+    call: &C,
+    timeout_ms: u64,
+) -> Result<C::Answer, ClientError> {
+    let (link, timeout) = (shared.link()?, Duration::from_millis(timeout_ms));
+    shared.client.call_within(&link, call, timeout).await
+}
+
+async fn send_heartbeat<R: Runtime, C: Call>(
     shared: &Shared<R>,
     call: &C,
 ) -> Result<C::Answer, ClientError> {
-    let link = shared.link()?;
-    shared
-        .client
-        .call_within(&link, call, shared.join_timeout)
-        .await
+    let timeout_ms = match mutant("U21") {
+        true => shared.settings.group.poll_interval_max_ms,
+        false => shared.membership.borrow().heartbeat_timeout_ms(),
+    };
+    send(shared, call, timeout_ms).await
 }
 
 async fn connect<R: Runtime>(
-    shared: &Shared<R>,
+    shared: &Rc<Shared<R>>,
     call: &crate::calls::FindCoordinator,
 ) -> Result<(), ClientError> {
-    let any = shared.client.any_link().await?;
-    let found = shared.client.call_on(&any, call).await?;
+    shared.see_topics().await?;
+    let found = shared.client.ask_any(call).await?;
     let link = shared.client.open(&found.address()).await?;
+    if shared.ended.get() {
+        link.end();
+    }
     let mut place = shared.coordinator.borrow_mut();
     if let Some(old) = place.replace(link) {
         old.end();
@@ -95,7 +110,7 @@ async fn connect<R: Runtime>(
 
 async fn heartbeat<R: Runtime>(shared: Rc<Shared<R>>, request: u64, call: ConsumerHeartbeat) {
     let client = &shared.client;
-    let answer = async { client.call_on(&shared.link()?, &call).await }.await;
+    let answer = send_heartbeat(&shared, &call).await;
     let known: BTreeSet<_> = client.with_metadata(|metadata| {
         call.topics
             .iter()
@@ -129,8 +144,19 @@ pub(super) async fn leave<R: Runtime>(shared: &Shared<R>, classic: Option<LeaveG
         (Ok(link), Some(call), _) => {
             drop(shared.client.call_within(&link, &call, LEAVE_TIMEOUT).await)
         }
-        (Ok(link), None, Some(call)) => {
+        (Ok(link), None, Some(call)) if link.is_idle() => {
             drop(shared.client.call_within(&link, &call, LEAVE_TIMEOUT).await)
+        }
+        // A broker reads nothing behind a JoinGroup or SyncGroup that it holds, which may take minutes.
+        (Ok(link), None, Some(call)) => {
+            let opening = R::timeout(LEAVE_TIMEOUT, shared.client.open(link.address()));
+            if let Some(Ok(second)) = opening.await {
+                let _ = shared
+                    .client
+                    .call_within(&second, &call, LEAVE_TIMEOUT)
+                    .await;
+                second.end();
+            }
         }
         _ => {}
     }

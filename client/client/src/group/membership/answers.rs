@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::Now;
 
-use super::{BACKOFF_MAX_MS, BACKOFF_MIN_MS, Change, Membership, Reaction, Stage, reaction};
+use super::{Change, Membership, Stage};
 use crate::calls::{JoinOutcome, JoinedGroup};
-use crate::error::ClientError;
+use crate::error::{Action, BACKOFF_MIN_MS, ClientError, Request, action};
 use crate::group::assignor::{Assignor, Member};
 use crate::group::protocol::{Assignment, Subscription};
 use crate::metadata::MetadataCache;
@@ -24,22 +24,24 @@ impl Membership {
         expected
     }
 
-    pub(super) fn calm(&mut self) {
-        self.backoff_ms = 0;
-        self.trouble = None;
+    /// The coordinator has accepted the last heartbeat or synchronisation, and so has renewed the session.
+    pub(super) fn confirm(&mut self) {
+        self.confirmed = self.sent;
+        if self.outstanding.is_none() {
+            self.setback.succeeded();
+        }
     }
 
     fn back_off(&mut self, now: Now, error: ClientError) {
-        self.backoff_ms = (self.backoff_ms * 2).clamp(BACKOFF_MIN_MS, BACKOFF_MAX_MS);
-        self.retry_at_ns = now.plus_ms(self.backoff_ms);
-        self.trouble = Some(error);
+        let action = action(Request::Member, &error);
+        self.setback.failed(now, action, error);
     }
 
     pub(super) fn fail(&mut self, error: ClientError) {
         self.forget_member();
         self.outstanding = None;
         self.stage = Stage::Ended;
-        self.trouble = None;
+        self.setback.progressed();
         self.failure = Some(error);
     }
 
@@ -51,9 +53,9 @@ impl Membership {
         match found {
             Ok(()) => {
                 self.coordinator_known = true;
-                self.calm();
+                self.setback.progressed();
             }
-            Err(error) if reaction(&error) == Reaction::Fail => self.fail(error),
+            Err(error) if action(Request::Member, &error) == Action::Fail => self.fail(error),
             Err(error) => self.back_off(now, error),
         }
     }
@@ -76,7 +78,7 @@ impl Membership {
     }
 
     fn joined(&mut self, now: Now, joined: JoinedGroup) {
-        self.calm();
+        self.setback.progressed();
         self.generation = joined.generation;
         self.member_id.clone_from(&joined.member_id);
         self.protocol.clone_from(&joined.protocol);
@@ -119,7 +121,7 @@ impl Membership {
             Stage::Assigning { joined } => self.assign(&joined, counts),
             Stage::Stable => {
                 self.stage = Stage::Stable;
-                self.calm();
+                self.setback.progressed();
                 self.plan_metadata_refresh(now);
                 if counts != self.assigned_counts {
                     self.rejoin = Some("the topics have other partitions than were assigned");
@@ -184,7 +186,7 @@ impl Membership {
         });
         match assignment {
             Ok(assignment) => {
-                self.calm();
+                self.confirm();
                 let target: BTreeSet<_> = assignment.partitions.into_iter().collect();
                 let change = Change {
                     revoked: self.owned.difference(&target).cloned().collect(),
@@ -199,24 +201,24 @@ impl Membership {
 
     /// A join or a synchronisation did not succeed.
     fn step_failed(&mut self, now: Now, error: ClientError) {
-        match reaction(&error) {
-            Reaction::Retry => self.back_off(now, error),
-            Reaction::FindCoordinator => {
+        match action(Request::Member, &error) {
+            Action::Relocate => {
                 self.coordinator_known = false;
                 self.heartbeat = None;
                 // What the old coordinator knew of the join may be gone.
                 self.stage = Stage::Joining;
                 self.back_off(now, error);
             }
-            Reaction::Rejoin => {
+            Action::Rejoin => {
                 self.stage = Stage::Joining;
-                self.retry_at_ns = now.plus_ms(BACKOFF_MIN_MS);
+                self.setback.retry_at_ns = now.plus_ms(BACKOFF_MIN_MS);
             }
-            Reaction::StartOver => {
+            Action::StartOver => {
                 self.start_over();
-                self.retry_at_ns = now.plus_ms(BACKOFF_MIN_MS);
+                self.setback.retry_at_ns = now.plus_ms(BACKOFF_MIN_MS);
             }
-            Reaction::Fail => self.fail(error),
+            Action::Fail => self.fail(error),
+            _ => self.back_off(now, error),
         }
     }
 
@@ -227,9 +229,13 @@ impl Membership {
         }
         self.heartbeat = None;
         match answer {
-            Ok(()) if self.outstanding.is_none() => self.calm(),
-            Ok(()) => {}
-            Err(error) => self.member_failed(now, error),
+            Ok(()) => self.confirm(),
+            Err(error) => {
+                if action(Request::Member, &error) == Action::Rejoin {
+                    self.confirm();
+                }
+                self.member_failed(now, error);
+            }
         }
     }
 
@@ -237,8 +243,12 @@ impl Membership {
     /// to decide; here the membership learns from it.
     pub fn handle_commit_failure(&mut self, now: Now, generation: i32, error: &ClientError) {
         let ended = matches!(self.stage, Stage::Ended);
-        let is_partition = reaction(error) == Reaction::Fail && !is_fence(error);
-        if generation == self.generation && !ended && !is_partition {
+        let concerns_member = match action(Request::Member, error) {
+            Action::Fail => error.code().is_some(),
+            Action::Relocate | Action::Rejoin | Action::StartOver => true,
+            _ => false,
+        };
+        if generation == self.generation && !ended && concerns_member {
             self.member_failed(now, error.clone());
         }
     }
@@ -247,17 +257,17 @@ impl Membership {
     /// Reported again before another one is found, it is the same loss and changes nothing.
     pub fn coordinator_lost(&mut self, now: Now, error: &ClientError) {
         let ended = matches!(self.stage, Stage::Ended);
-        if !ended && reaction(error) == Reaction::FindCoordinator {
+        if !ended && action(Request::Member, error) == Action::Relocate {
             self.member_failed(now, error.clone());
         }
     }
 
     /// The error of a heartbeat or a commit concerns the member, whatever it does at the moment.
     pub(super) fn member_failed(&mut self, now: Now, error: ClientError) {
-        match reaction(&error) {
-            Reaction::Retry => {}
-            Reaction::FindCoordinator if !self.coordinator_known => {}
-            Reaction::FindCoordinator => {
+        match action(Request::Member, &error) {
+            Action::Retry => {}
+            Action::Relocate if !self.coordinator_known => {}
+            Action::Relocate => {
                 self.coordinator_known = false;
                 // The step is repeated at the next coordinator; an answer of this one does not
                 // count.
@@ -266,20 +276,16 @@ impl Membership {
                 self.back_off(now, error);
             }
             // While the caller gives things up, the join that follows is the answer to it.
-            Reaction::Rejoin => {
+            Action::Rejoin => {
                 if matches!(self.stage, Stage::Stable | Stage::Settling { .. }) {
                     self.rejoin = Some("the group rebalances");
                 }
             }
-            Reaction::StartOver => self.start_over(),
-            Reaction::Fail => self.fail(error),
+            Action::StartOver => self.start_over(),
+            Action::Fail => self.fail(error),
+            _ => self.back_off(now, error),
         }
     }
-}
-
-fn is_fence(error: &ClientError) -> bool {
-    use highwater_base::ErrorCode;
-    error.code() == Some(ErrorCode::FencedInstanceId)
 }
 
 /// A member whose subscription cannot be read wants nothing that we could give it.

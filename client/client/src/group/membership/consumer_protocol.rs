@@ -5,16 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use highwater_base::{ErrorCode, Now, TopicId};
 
-use super::{BACKOFF_MIN_MS, Change, Membership, Stage};
+use super::{Change, Membership, Stage};
 use crate::MetadataCache;
 use crate::calls::{ConsumerHeartbeat, ConsumerStatus};
-use crate::error::ClientError;
+use crate::error::{Action, BACKOFF_MIN_MS, ClientError};
 use crate::group::TopicPartition;
 
 #[derive(Debug)]
 pub(super) struct Remote {
     member_id: String,
     assignor: Option<String>,
+    /// The broker's interval of heartbeats, once it has named one.
+    pub interval_ms: Option<u64>,
     /// Of the topics that were assigned.
     topic_ids: BTreeMap<String, TopicId>,
 }
@@ -28,6 +30,7 @@ impl Membership {
             remote: Some(Remote {
                 member_id,
                 assignor,
+                interval_ms: None,
                 topic_ids: BTreeMap::new(),
             }),
             ..self
@@ -56,7 +59,7 @@ impl Membership {
         if !is_due
             || !self.coordinator_known
             || self.heartbeat.is_some()
-            || !now.reached(self.retry_at_ns)
+            || !now.reached(self.setback.retry_at_ns)
         {
             return None;
         }
@@ -65,6 +68,7 @@ impl Membership {
             self.number(),
         );
         (self.heartbeat, self.heartbeat_at_ns) = (Some(request), u64::MAX);
+        self.sent = now;
         Some((request, call))
     }
 
@@ -81,13 +85,12 @@ impl Membership {
             self.heartbeat_at_ns = 0;
             return;
         }
-        match (answer, &self.remote) {
+        match (answer, &mut self.remote) {
             (Ok(status), Some(remote)) => {
                 (self.generation, self.member_id) = (status.epoch, remote.member_id.clone());
-                self.heartbeat_at_ns = self
-                    .heartbeat_at_ns
-                    .min(now.plus_ms(status.interval_ms.max(1) as u64));
-                self.calm();
+                let interval_ms = *remote.interval_ms.insert(status.interval_ms.max(1) as u64);
+                self.heartbeat_at_ns = self.heartbeat_at_ns.min(now.plus_ms(interval_ms));
+                self.confirm();
                 if matches!(self.stage, Stage::Joining) {
                     self.stage = Stage::Stable;
                 }
@@ -100,11 +103,12 @@ impl Membership {
             (Err(error), _)
                 if self.generation < 0 && error.code() == Some(ErrorCode::GroupIdNotFound) =>
             {
-                self.fail(error)
+                // The name belongs to another kind of group.
+                self.setback.failed(now, Action::Report, error);
             }
             (Err(error), _) => {
                 self.heartbeat_at_ns = 0;
-                self.retry_at_ns = now.plus_ms(BACKOFF_MIN_MS);
+                self.setback.retry_at_ns = now.plus_ms(BACKOFF_MIN_MS);
                 self.member_failed(now, error);
             }
             (Ok(_), None) => {}

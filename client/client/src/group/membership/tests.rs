@@ -4,6 +4,7 @@ use highwater_base::ErrorCode;
 
 use super::*;
 use crate::calls::{JoinOutcome, JoinedMember};
+use crate::error::{Action, BACKOFF_MAX_MS, REPORT_MS, Request, action};
 use crate::group::protocol::Assignment;
 use crate::metadata::MetadataCache;
 use crate::metadata::tests::answer;
@@ -203,11 +204,11 @@ fn a_coordinator_that_loads_gets_the_request_again_and_another_one_is_looked_for
 }
 
 #[test]
-fn a_join_that_can_never_succeed_ends_the_membership() {
+fn a_join_that_is_rejected_is_reported_and_repeated() {
     for code in [
         ErrorCode::GroupMaxSizeReached,
         ErrorCode::InconsistentGroupProtocol,
-        ErrorCode::FencedInstanceId,
+        ErrorCode::GroupAuthorizationFailed,
         ErrorCode::InvalidSessionTimeout,
     ] {
         let mut story = Story::new();
@@ -215,8 +216,56 @@ fn a_join_that_can_never_succeed_ends_the_membership() {
         let (request, _) = story.join();
         let error = Err(refused(code));
         story.member.handle_join(story.now, request, error);
-        story.has_failed(code);
+        assert_eq!(story.member.take_report(), Err(refused(code)));
+
+        story.waits();
+        story.joins_as_follower(1);
+        story.is_assigned(&[0]);
+        assert_eq!(story.member.take_report(), Ok(()));
     }
+}
+
+#[test]
+fn a_denial_of_a_running_member_is_reported_only_if_it_lasts() {
+    let (mut story, denied) = (
+        Story::stable(),
+        refused(ErrorCode::GroupAuthorizationFailed),
+    );
+    for round in 0..=REPORT_MS.div_ceil(HEARTBEAT_MS) {
+        assert_eq!(story.member.take_report(), Ok(()), "round {round}");
+        let request = story.heartbeat();
+        story
+            .member
+            .handle_heartbeat(story.now, request, Err(denied.clone()));
+    }
+    assert_eq!(story.member.take_report(), Err(denied));
+
+    let request = story.heartbeat();
+    story.member.handle_heartbeat(story.now, request, Ok(()));
+    assert!(story.member.is_stable() && story.member.trouble().is_none());
+}
+
+#[test]
+fn a_session_counts_from_when_its_last_heartbeat_was_sent() {
+    let mut story = Story::stable();
+    let request = story.heartbeat();
+    let end_ns = story.now.plus_ms(45_000);
+    story.pass(2_000);
+    story.member.handle_heartbeat(story.now, request, Ok(()));
+    assert_eq!(story.member.may_read_until_ns(), end_ns);
+
+    story.heartbeat();
+    story.pass(39_999);
+    story.is_quiet();
+    assert_eq!(story.member.change(), None);
+
+    story.pass(1);
+    story.is_quiet();
+    let lost = story.member.change().map(|it| it.lost.clone());
+    assert_eq!(lost, Some(BTreeSet::from([partition(0)])));
+    story.commits_nothing();
+    story.member.settled(story.now);
+    assert_eq!(story.join().1.member_id, "me");
 }
 
 #[test]
@@ -229,7 +278,7 @@ fn a_synchronisation_that_fails_leads_back_to_a_join() {
         (refused(ErrorCode::NotCoordinator), same),
         (lost(), same),
     ] {
-        let finds = reaction(&error) == Reaction::FindCoordinator;
+        let finds = action(Request::Member, &error) == Action::Relocate;
         let mut story = Story::new();
         story.finds_coordinator();
         story.joins_as_follower(1);
