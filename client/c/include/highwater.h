@@ -139,8 +139,7 @@ enum hw_status hw_consumer_position(struct hw_consumer *consumer,
                                     int32_t partition,
                                     int64_t *offset);
 
-// Whether every partition was read up to the end that its last response named, or has ended with an
-// error of a poll.
+// Whether every partition was read up to the end that its last response named. A failed one was not.
 enum hw_status hw_consumer_reached_end(struct hw_consumer *consumer, bool *reached);
 
 // `HW_OK`, or the error that delays records at the moment and is being retried.

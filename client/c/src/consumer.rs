@@ -260,8 +260,7 @@ pub unsafe extern "C" fn hw_consumer_position(
     }
 }
 
-/// Whether every partition was read up to the end that its last response named, or has ended with an
-/// error of a poll.
+/// Whether every partition was read up to the end that its last response named. A failed one was not.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn hw_consumer_reached_end(
     consumer: *mut hw_consumer,

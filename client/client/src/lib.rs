@@ -1,6 +1,7 @@
 //! A Kafka-protocol client: producer, consumer and admin for users who count microseconds.
 //!
-//! Most programs use `async_api`, with the feature `tokio`. A thread that must never sleep uses `polling`.
+//! Most programs use the async API at this root, with the feature `tokio`, and begin with
+//! `Client::connect`. A thread that must never sleep uses `polling`.
 //!
 //! Both rest on two layers. The state machines ([`connection`], [`metadata`], [`producer`], [`consumer`],
 //! [`group`], [`calls`]) are handed bytes and the time and hand out requests; they know no socket, clock,
@@ -35,12 +36,22 @@ pub mod record;
 pub mod security;
 mod spares;
 
+#[cfg(feature = "tokio")]
+#[doc(inline)]
+pub use async_api::*;
+#[cfg(feature = "driver")]
+pub use config::{Config, Role};
+#[cfg(feature = "driver")]
+pub use driver::GroupProtocol;
 pub use error::{ClientError, ErrorKind};
 pub use highwater_base::ErrorCode;
 pub use highwater_base::transaction::{Isolation, Outcome, Protocol as TransactionProtocol};
 pub use highwater_wire::compression::Codec;
 pub use metadata::MetadataCache;
+pub use partitioner::Partitioner;
+pub use producer::Acks;
 pub use record::{FetchedRecord, RecordToSend};
+pub use security::Security;
 
 /// Compiles the examples of the guide, which uses every API.
 #[cfg(all(doctest, feature = "monoio", feature = "polling", feature = "tokio"))]

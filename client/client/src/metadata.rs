@@ -18,6 +18,20 @@ pub struct Broker {
     pub rack: Option<String>,
 }
 
+impl Broker {
+    /// `HOST:PORT`.
+    #[must_use]
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
+    #[cfg(feature = "driver")]
+    pub(crate) fn has_address(&self, address: &str) -> bool {
+        let parts = address.rsplit_once(':');
+        parts.is_some_and(|(host, port)| host == self.host && port.parse() == Ok(self.port))
+    }
+}
+
 /// A partition: who leads it and who follows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMetadata {
@@ -61,6 +75,8 @@ pub struct MetadataCache {
     topics: BTreeMap<String, TopicMetadata>,
     /// Topics that a broker has said do not exist. It is emptied at [`ABSENT_MAX`].
     absent: BTreeSet<String>,
+    /// By broker: how many partitions it was seen to stop leading.
+    departures: BTreeMap<i32, u64>,
 }
 
 const ABSENT_MAX: usize = 1024;
@@ -91,10 +107,30 @@ impl MetadataCache {
                 _ => {}
             }
             if let Some(known) = self.topics.remove(&topic.name) {
-                keep_newer_leaders(known, &mut topic);
+                keep_newer_leaders(&known, &mut topic);
+                self.count_departures(&known, &topic);
             }
             self.topics.insert(topic.name.clone(), topic);
         }
+    }
+
+    fn count_departures(&mut self, before: &TopicMetadata, after: &TopicMetadata) {
+        for (old, new) in before.partitions.iter().zip(&after.partitions) {
+            if let Some(former) = old.leader.filter(|_| old.leader != new.leader) {
+                *self.departures.entry(former).or_default() += 1;
+            }
+        }
+    }
+
+    /// A number that grows whenever a broker is seen to stop leading a partition.
+    #[cfg(feature = "driver")]
+    pub(crate) fn departures_from(&self, broker: i32) -> u64 {
+        self.departures.get(&broker).copied().unwrap_or(0)
+    }
+
+    /// The id of a topic, or zero if that is unknown.
+    pub(crate) fn topic_id(&self, name: &str) -> TopicId {
+        self.topic(name).map_or(TopicId::ZERO, |topic| topic.id)
     }
 
     /// All brokers, ascending by id.
@@ -201,6 +237,9 @@ impl MetadataCache {
             .filter(|_| self.brokers.contains_key(&leader))
             .is_some_and(|known| {
                 if epoch > known.leader_epoch {
+                    if let Some(former) = known.leader.filter(|former| *former != leader) {
+                        *self.departures.entry(former).or_default() += 1;
+                    }
                     (known.leader, known.leader_epoch) = (Some(leader), epoch);
                 }
                 known.leader == Some(leader)
@@ -231,13 +270,13 @@ impl MetadataCache {
 }
 
 /// Where the older answer knows a later leader epoch of the same topic, it wins.
-fn keep_newer_leaders(known: TopicMetadata, fresh: &mut TopicMetadata) {
+fn keep_newer_leaders(known: &TopicMetadata, fresh: &mut TopicMetadata) {
     if known.id != fresh.id {
         return;
     }
-    for (old, new) in known.partitions.into_iter().zip(&mut fresh.partitions) {
+    for (old, new) in known.partitions.iter().zip(&mut fresh.partitions) {
         if old.index == new.index && old.leader_epoch > new.leader_epoch && new.leader_epoch >= 0 {
-            *new = old;
+            new.clone_from(old);
         }
     }
 }

@@ -3,11 +3,11 @@
 
 use std::ops::Range;
 
+use highwater_base::gap::gap_marker;
 use highwater_base::mutants::mutant;
 use highwater_base::record_batch::{
-    ATTRIBUTE_CODEC_MASK, ATTRIBUTE_LOG_APPEND_TIME, BatchHeaderError, GAP_PRODUCER, HEADER_BYTES,
+    ATTRIBUTE_CODEC_MASK, ATTRIBUTE_LOG_APPEND_TIME, BatchHeaderError,
 };
-use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
 use highwater_base::{BatchHeader, Epoch, Offset};
 use highwater_client::Codec;
 use highwater_client::consumer::aborted::Aborted;
@@ -28,32 +28,6 @@ pub(crate) struct Position {
     pub timestamp: i64,
     /// One of those offsets has a transaction marker in the source.
     pub skips_marker: bool,
-}
-
-/// A transaction marker that spans at most 2^31 - 1 offsets. Some clients would stall on an empty batch.
-#[must_use]
-pub fn gap_marker(offsets: Range<i64>, timestamp: i64) -> Vec<u8> {
-    let (header, plain) = Marker {
-        producer: ProducerEpoch::new(GAP_PRODUCER, 0),
-        outcome: Outcome::Commit,
-        coordinator_epoch: 0,
-    }
-    .encode(timestamp);
-    let (mut stream, mut batch) = (RecordStream::default(), vec![0; HEADER_BYTES]);
-    stream.begin(&header, Codec::None);
-    let Ok(Streamed::Record(mut record)) = stream.step(&header, &plain) else {
-        unreachable!("a marker has one record")
-    };
-    record.offset = Offset(offsets.end - 1);
-    record.put_head(Offset(offsets.start), &mut batch);
-    batch.extend(record.tail);
-    BatchHeader {
-        base_offset: offsets.start,
-        last_offset_delta: (offsets.end - 1 - offsets.start) as i32,
-        ..header
-    }
-    .seal(&mut batch);
-    batch
 }
 
 impl Position {

@@ -43,7 +43,6 @@ pub mod verify;
 mod visibility;
 
 pub use account::Account;
-pub use batches::gap_marker;
 pub use description::{chosen, describe};
 pub use error::MirrorError;
 pub use highwater_meta::mirror as model;

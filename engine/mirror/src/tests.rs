@@ -132,7 +132,11 @@ fn a_compressed_batch_after_a_marker_is_copied_as_it_is() {
         (Codec::Gzip, vec![(10..11, 0), (11..14, 3)]),
         (Codec::None, vec![(10..14, 3)]),
     ] {
-        let bytes = [crate::gap_marker(10..11, 5), batch(codec, 11, 3, 3)].concat();
+        let bytes = [
+            highwater_base::gap::gap_marker(10..11, 5),
+            batch(codec, 11, 3, 3),
+        ]
+        .concat();
         assert_eq!(fetch(&mut healthy(), 1, &bytes), Ok(expected));
     }
 }

@@ -106,6 +106,13 @@ impl Client {
     }
 
     /// Begins a topic, which is created when the result is awaited.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(client: Client) -> Result<(), ClientError> {
+    /// client.create_topic("orders").partitions(3).config("retention.ms", "86400000").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn create_topic(&self, name: &str) -> NewTopic {
         NewTopic {
             client: self.clone(),
@@ -203,6 +210,15 @@ impl Client {
 
     /// The offset at `position` in each partition of a topic. A partition without a record at or after a
     /// time is left out. Safe to cancel.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(client: Client) -> Result<(), ClientError> {
+    /// for (partition, end) in client.offsets("orders", OffsetSpec::End).await? {
+    ///     println!("partition {partition} ends at {end}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn offsets(
         &self,
         topic: &str,
@@ -284,6 +300,13 @@ impl Client {
     }
 
     /// Sets offsets of a consumer group without members. After an error or a cancellation, some may be set.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(client: Client) -> Result<(), ClientError> {
+    /// client.set_group_offsets("billing", [(TopicPartition::new("orders", 0), 42)]).await?;
+    /// # Ok(()) }
+    /// ```
     pub async fn set_group_offsets(
         &self,
         group: &str,

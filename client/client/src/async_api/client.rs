@@ -23,6 +23,13 @@ pub struct Client {
 impl Client {
     /// Connects with the default settings to one of the comma-separated `HOST:PORT`. Safe to cancel.
     ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run() -> Result<(), ClientError> {
+    /// let client = Client::connect("10.0.0.1:9092,10.0.0.2:9092").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// An address is invalid, or no broker responds.
     pub async fn connect(bootstrap_servers: &str) -> Result<Client, ClientError> {
@@ -30,6 +37,13 @@ impl Client {
     }
 
     /// Begins a client with other settings.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run() -> Result<(), ClientError> {
+    /// let client = Client::builder("127.0.0.1:9092").client_id("billing").connect().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn builder(bootstrap_servers: &str) -> ClientBuilder {
         let mut config = Config::new(Role::Admin);
         config.bootstrap_servers = bootstrap_servers.to_owned();
@@ -37,16 +51,43 @@ impl Client {
     }
 
     /// Begins a producer.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(client: Client) -> Result<(), ClientError> {
+    /// let producer = client.producer().compression(Codec::Lz4).build().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn producer(&self) -> ProducerBuilder {
         ProducerBuilder::new(self)
     }
 
     /// Begins a consumer.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(client: Client) -> Result<(), ClientError> {
+    /// let builder = client.consumer().start(Start::BEGINNING).read_committed();
+    /// let mut consumer = builder.subscribe("billing", ["orders"]).await?;
+    /// println!("{:?}", consumer.recv().await?.value());
+    /// consumer.close().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn consumer(&self) -> ConsumerBuilder {
         ConsumerBuilder::new(self)
     }
 
     /// Begins a worker of a queue, which Kafka calls a share group.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(client: Client) -> Result<(), ClientError> {
+    /// let mut worker = client.worker().subscribe("workers", ["jobs"]).await?;
+    /// let job = worker.recv().await?;
+    /// println!("{:?}", job.value());
+    /// job.accept();
+    /// # Ok(()) }
+    /// ```
     pub fn worker(&self) -> WorkerBuilder {
         WorkerBuilder::new(self)
     }
@@ -89,9 +130,11 @@ impl ClientBuilder {
         self
     }
 
-    /// For how long an admin call or a commit is retried. The default is 15 seconds.
+    /// How long an admin call or a commit may take. By default it is retried for 15 seconds, and each
+    /// attempt waits for the request timeout.
     pub fn call_timeout(mut self, timeout: Duration) -> Self {
         self.0.call_timeout_ms = millis(timeout);
+        self.0.call_limit_ms = Some(self.0.call_timeout_ms);
         self
     }
 

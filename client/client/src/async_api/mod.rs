@@ -1,11 +1,10 @@
-//! The async API: producers, consumers, transactions, queues and admin calls.
+//! The async API: producers, consumers, transactions, queues and admin calls. The crate's root exports it.
 //!
 //! A [`Client`] runs the driver on a thread of its own. All handles and futures are `Send`, and work under
 //! any executor. Each producer, consumer and worker has its own connections on that thread.
 //!
 //! ```no_run
-//! use highwater_client::ClientError;
-//! use highwater_client::async_api::{Client, Start};
+//! use highwater_client::{Client, ClientError, Start};
 //!
 //! async fn run() -> Result<(), ClientError> {
 //!     let client = Client::connect("127.0.0.1:9092").await?;

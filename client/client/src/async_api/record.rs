@@ -59,6 +59,12 @@ impl Record {
         self
     }
 
+    /// Adds a header without a value, which differs from an empty one.
+    pub fn null_header(mut self, name: impl Into<String>) -> Record {
+        self.headers.push((name.into(), None));
+        self
+    }
+
     /// Sets the partition, whatever the key is.
     pub fn partition(mut self, partition: i32) -> Record {
         self.partition = Some(partition);

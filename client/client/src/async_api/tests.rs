@@ -18,6 +18,13 @@ fn handles_and_their_futures_may_be_sent_and_shared() {
 }
 
 #[test]
+fn the_root_exports_the_same_types() {
+    let _: fn(Client) -> crate::Client = |client| client;
+    let record: crate::Record = Record::new("v").null_header("h");
+    assert_eq!(record.headers, [("h".to_owned(), None)]);
+}
+
+#[test]
 fn a_broker_that_is_not_there_is_an_error_from_the_clients_thread() {
     // The port is free again when the listener is dropped, and no process answers there.
     let address = std::net::TcpListener::bind("127.0.0.1:0")

@@ -81,6 +81,17 @@ impl TransactionalProducer {
     ///
     /// If this is cancelled, they may be added all the same. It can be repeated.
     ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(mut producer: TransactionalProducer, mut consumer: Consumer)
+    /// # -> Result<(), ClientError> {
+    /// let message = consumer.recv().await?;
+    /// producer.send("copies", message.to_record()).await?;
+    /// producer.send_offsets(&mut consumer).await?;
+    /// producer.commit().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// A rebalance has taken away a partition of those messages, or the broker rejects the offsets. Abort,
     /// and [`rewind`](Consumer::rewind) the consumer.
@@ -100,6 +111,18 @@ impl TransactionalProducer {
     /// Waits for all records, and commits them.
     ///
     /// If this is cancelled, the commit is in doubt until it is repeated.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(mut producer: TransactionalProducer) -> Result<(), ClientError> {
+    /// while let Err(error) = producer.commit().await {
+    ///     if !producer.is_in_doubt() {
+    ///         producer.abort().await?;
+    ///         return Err(error);
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// Repeat it while it [is in doubt](Self::is_in_doubt). Otherwise [`abort`](Self::abort).
@@ -126,7 +149,8 @@ impl TransactionalProducer {
     /// If this is cancelled, repeat it.
     ///
     /// # Errors
-    /// `ProducerFenced` is final: another producer has the id. After a retriable error, repeat it.
+    /// `ProducerFenced` is final: another producer has the id. After a retriable error or a denial, repeat
+    /// it.
     pub async fn abort(&mut self) -> Result<(), ClientError> {
         self.require_decided()?;
         let step = async |producer: &mut on_tokio::TransactionalProducer| producer.abort().await;

@@ -2,6 +2,7 @@
 
 mod any_broker;
 mod metadata;
+mod silence;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,21 +10,24 @@ use std::marker::PhantomData;
 use std::rc::Rc;
 use std::time::Duration;
 
+use highwater_base::mutants::mutant;
 use highwater_base::{ErrorCode, Now};
 
 use super::clock::Clock;
 use super::link::Link;
 use super::runtime::Runtime;
-use super::signal::Signal;
+use super::signal::{Signal, unless};
 use crate::address::{Address, check_schemes};
 use crate::calls::{AfterFailure, AnswerError, Attempts, Call, Target};
 use crate::connection::RequestHead;
 use crate::error::ClientError;
-use crate::metadata::MetadataCache;
+use crate::metadata::{Broker, MetadataCache};
 use crate::security::Security;
 
 /// Wait before another attempt after a failure that may pass.
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// Time for a backoff and one more attempt.
+const LAST_ATTEMPT_MS: u64 = 200;
 
 /// How a client behaves.
 #[derive(Clone, Debug)]
@@ -35,8 +39,12 @@ pub struct ClientSettings {
     pub connect_timeout_ms: u64,
     /// How long one answer may take.
     pub request_timeout_ms: u64,
-    /// How long a call may take, retries included.
+    /// How long a call is retried.
     pub call_timeout_ms: u64,
+    /// Ends a call after this time even if it still waits for a response.
+    pub call_limit_ms: Option<u64>,
+    /// How often producers and consumers renew the metadata of their topics, to find added partitions.
+    pub metadata_age_ms_max: u64,
     /// TLS and SASL. The default is plaintext without a login.
     pub security: Security,
 }
@@ -48,6 +56,8 @@ impl Default for ClientSettings {
             connect_timeout_ms: 5_000,
             request_timeout_ms: 40_000,
             call_timeout_ms: 15_000,
+            call_limit_ms: None,
+            metadata_age_ms_max: 300_000,
             security: Security::default(),
         }
     }
@@ -69,14 +79,18 @@ pub(super) struct Inner {
     clock: Clock,
     pub(super) metadata: RefCell<MetadataCache>,
     links: RefCell<BTreeMap<i32, Rc<Link>>>,
-    bootstrap_link: RefCell<Option<Rc<Link>>>,
+    /// For requests that any broker can serve. The first is to a bootstrap address.
+    spare_links: RefCell<Vec<Rc<Link>>>,
     connecting: RefCell<BTreeSet<i32>>,
+    watch: silence::Watch,
     refreshing: RefCell<BTreeSet<String>>,
     troubles: RefCell<BTreeMap<Source, ClientError>>,
     /// A link opened or failed, or metadata arrived.
     pub(super) changed: Signal,
     /// How often it has searched for any broker.
     searches: Cell<usize>,
+    /// How long the last question to any broker took.
+    last_question: Cell<Duration>,
 }
 
 /// What may fail for a while and is tried again in the background.
@@ -108,10 +122,15 @@ fn keep_first(place: &mut Option<Rc<Link>>, link: Rc<Link>) -> Rc<Link> {
 /// Links live in their tasks; the last user of the client ends them.
 impl Drop for Inner {
     fn drop(&mut self) {
-        let bootstrap = self.bootstrap_link.get_mut().take();
-        for link in self.links.get_mut().values().chain(&bootstrap) {
+        for link in self
+            .links
+            .get_mut()
+            .values()
+            .chain(&*self.spare_links.get_mut())
+        {
             link.end();
         }
+        self.watch.busy.notify();
     }
 }
 
@@ -165,12 +184,14 @@ impl<R: Runtime> Client<R> {
                 clock: R::clock(),
                 metadata: RefCell::default(),
                 links: RefCell::default(),
-                bootstrap_link: RefCell::new(None),
+                spare_links: RefCell::default(),
+                watch: silence::Watch::default(),
                 connecting: RefCell::default(),
                 refreshing: RefCell::default(),
                 troubles: RefCell::default(),
                 changed: Signal::default(),
                 searches: Cell::new(0),
+                last_question: Cell::default(),
             }),
             runtime: PhantomData,
         }
@@ -207,9 +228,23 @@ impl<R: Runtime> Client<R> {
         self.inner.clock.now()
     }
 
-    /// When a call that begins now gives up.
+    /// When a call that begins now makes its last attempt.
     pub(super) fn call_deadline_ns(&self) -> u64 {
-        self.now().plus_ms(self.inner.settings.call_timeout_ms)
+        let settings = &self.inner.settings;
+        // The last attempt ends before the limit, because its error says more than a timeout.
+        let before_limit = settings
+            .call_limit_ms
+            .map(|ms| ms - (ms / 2).min(LAST_ATTEMPT_MS));
+        self.now().plus_ms(
+            settings
+                .call_timeout_ms
+                .min(before_limit.unwrap_or(u64::MAX)),
+        )
+    }
+
+    /// When metadata that is current now has to be renewed.
+    pub(super) fn metadata_deadline_ns(&self) -> u64 {
+        self.now().plus_ms(self.inner.settings.metadata_age_ms_max)
     }
 
     pub(super) fn request_timeout(&self) -> Duration {
@@ -244,6 +279,7 @@ impl<R: Runtime> Client<R> {
             self.security(),
         )
         .await
+        .inspect(|link| self.watch(link))
     }
 
     /// A link to one broker.
@@ -254,6 +290,7 @@ impl<R: Runtime> Client<R> {
         if let Some(link) = self.open_link(broker) {
             return Ok(link);
         }
+        let _attempt = self.inner.watch.begin_attempt(broker, self.now());
         let link = self.open(&self.address_of(broker)?).await?;
         let mut links = self.inner.links.borrow_mut();
         let mut place = links.remove(&broker);
@@ -281,13 +318,9 @@ impl<R: Runtime> Client<R> {
             .inspect(|it| it.connection.borrow_mut().frame_bytes_max = frame_bytes_max)
     }
 
-    fn address_of(&self, id: i32) -> Result<String, ClientError> {
-        self.with_metadata(|metadata| {
-            metadata
-                .broker(id)
-                .map(|one| format!("{}:{}", one.host, one.port))
-        })
-        .ok_or(ClientError::UnknownBroker { id })
+    pub(super) fn address_of(&self, id: i32) -> Result<String, ClientError> {
+        self.with_metadata(|metadata| metadata.broker(id).map(Broker::address))
+            .ok_or(ClientError::UnknownBroker { id })
     }
 
     /// The open link to a broker, if there is one.
@@ -365,6 +398,7 @@ impl<R: Runtime> Client<R> {
         let version = link.version(C::API, C::VERSION_MAX)?;
         let head = RequestHead::new(C::API, version);
         let answer = link.send(head, |out| call.encode(version, out))?;
+        let answer = answer.held_for(Duration::from_millis(call.held_ms().max(0) as u64));
         let response = link.within::<R>(timeout, "the request", answer).await?;
         call.decode(version, &response.body)
             .map_err(|error| match error {
@@ -393,7 +427,33 @@ impl<R: Runtime> Client<R> {
     /// # Errors
     /// The last failure.
     pub async fn call<C: Call>(&self, target: Target, call: &C) -> Result<C::Answer, ClientError> {
-        let deadline_ns = self.now().plus_ms(self.inner.settings.call_timeout_ms);
+        self.limited(self.call_again_and_again(target, call)).await
+    }
+
+    /// Ends `work` at the limit of a call. A link on which it has left a request is closed once that is
+    /// overdue.
+    pub(super) fn limited<T>(
+        &self,
+        work: impl Future<Output = Result<T, ClientError>>,
+    ) -> impl Future<Output = Result<T, ClientError>> {
+        // Calls nest, and each level would double the size of the future.
+        let (work, limit_ms) = (Box::pin(work), self.inner.settings.call_limit_ms);
+        async move {
+            let Some(timeout_ms) = limit_ms.filter(|_| !mutant("U19")) else {
+                return work.await;
+            };
+            let ended = unless(R::sleep(Duration::from_millis(timeout_ms)), work).await;
+            let what = "the call";
+            ended.unwrap_or(Err(ClientError::Timeout { what, timeout_ms }))
+        }
+    }
+
+    async fn call_again_and_again<C: Call>(
+        &self,
+        target: Target,
+        call: &C,
+    ) -> Result<C::Answer, ClientError> {
+        let deadline_ns = self.call_deadline_ns();
         let mut attempts = Attempts::default();
         loop {
             let result = match self.target_link(target).await {
@@ -428,7 +488,11 @@ impl<R: Runtime> Client<R> {
                 AfterFailure::Repeat(_) => {}
             }
             R::sleep(RETRY_BACKOFF).await;
-            let refreshed = self.refresh(Some(Vec::new())).await;
+            let led = match target {
+                Target::Broker(id) => self.with_metadata(|metadata| metadata.topics_led_by(id)),
+                Target::Any | Target::Controller => Vec::new(),
+            };
+            let refreshed = self.refresh(Some(led)).await;
             // With an answer lost, a broker that is down is waited for: it may come back with the
             // outcome.
             if !attempts.may_have_worked() {

@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 
 use highwater_base::ErrorCode;
+use highwater_base::mutants::mutant;
 
 use super::client::{Client, RETRY_BACKOFF};
 use super::runtime::Runtime;
+use super::signal::unless;
 use crate::calls::{Call, FetchRecordTime, ListOffsets, OffsetSpec, RecordTime, Target};
 use crate::error::ClientError;
 
@@ -26,6 +28,7 @@ impl<R: Runtime> Client<R> {
             ClientError::Connect { .. } | ClientError::UnknownBroker { .. } => {
                 self.with_metadata(|metadata| metadata.brokers().count() > 1)
             }
+            ClientError::Disconnected { .. } => true,
             error => error.code() == Some(ErrorCode::NotLeaderOrFollower),
         };
         if !may_pass || self.now().reached(deadline_ns) {
@@ -45,6 +48,16 @@ impl<R: Runtime> Client<R> {
         partition: i32,
         call: &C,
     ) -> Result<C::Answer, ClientError> {
+        self.limited(self.follow_leader(topic, partition, call))
+            .await
+    }
+
+    async fn follow_leader<C: Call>(
+        &self,
+        topic: &str,
+        partition: i32,
+        call: &C,
+    ) -> Result<C::Answer, ClientError> {
         let deadline_ns = self.call_deadline_ns();
         self.topic_partitions(topic).await?;
         // Nothing else would renew metadata from a time without a leader.
@@ -54,7 +67,10 @@ impl<R: Runtime> Client<R> {
         loop {
             let leader = self.with_metadata(|metadata| metadata.leader(topic, partition));
             let result = match leader {
-                Ok((leader, _)) => self.call(Target::Broker(leader), call).await,
+                Ok((leader, _)) => {
+                    self.call_while_leading(leader, (topic, &[partition]), call)
+                        .await
+                }
                 Err(error) => Err(error),
             };
             match result {
@@ -65,6 +81,39 @@ impl<R: Runtime> Client<R> {
                 }
             }
         }
+    }
+
+    /// Runs a call at a leader, unless that is down or silent and another broker takes over a partition.
+    async fn call_while_leading<C: Call>(
+        &self,
+        leader: i32,
+        (topic, partitions): (&str, &[i32]),
+        call: &C,
+    ) -> Result<C::Answer, ClientError> {
+        let has_moved = |partition: &i32| {
+            let current = self.with_metadata(|metadata| metadata.leader(topic, *partition));
+            current.is_ok_and(|(current, _)| current != leader)
+        };
+        let replaced = async {
+            loop {
+                let seen = self.inner.changed.seen();
+                let responds = self
+                    .open_link(leader)
+                    .is_some_and(|link| !link.is_overdue());
+                if !responds && partitions.iter().any(has_moved) && !mutant("U22") {
+                    return;
+                }
+                self.inner.changed.changed_since(seen).await;
+            }
+        };
+
+        let answer = unless(replaced, Box::pin(self.call(Target::Broker(leader), call))).await;
+        answer.unwrap_or_else(|| {
+            Err(ClientError::Disconnected {
+                address: format!("broker {leader}"),
+                reason: "another broker has taken over".to_owned(),
+            })
+        })
     }
 
     /// The timestamp of the first record at or behind an offset, in milliseconds since 1970; `None` where
@@ -97,6 +146,14 @@ impl<R: Runtime> Client<R> {
     /// # Errors
     /// The topic does not exist, or a leader cannot be reached.
     pub async fn list_offsets(
+        &self,
+        topic: &str,
+        spec: OffsetSpec,
+    ) -> Result<BTreeMap<i32, Result<Option<i64>, ClientError>>, ClientError> {
+        self.limited(self.list_all_offsets(topic, spec)).await
+    }
+
+    async fn list_all_offsets(
         &self,
         topic: &str,
         spec: OffsetSpec,
@@ -146,7 +203,10 @@ impl<R: Runtime> Client<R> {
                 partitions: partitions.clone(),
                 spec,
             };
-            match self.call(Target::Broker(leader), &call).await {
+            match self
+                .call_while_leading(leader, (topic, &partitions), &call)
+                .await
+            {
                 Ok(found) => offsets.extend(found.into_iter().map(|it| (it.partition, it.offset))),
                 Err(error) => {
                     let failed = partitions.into_iter();

@@ -4,6 +4,7 @@
 //! bytes make no sense, an answer takes too long) ends the link and fails everything outstanding;
 //! both tasks take back what they wait for and let go of the socket, whatever the peer does.
 
+mod liveness;
 mod secure;
 
 use std::cell::{Cell, RefCell};
@@ -52,12 +53,24 @@ pub struct Link {
     written: Cell<u64>,
     /// `written` grew, or the link was closed.
     progress: Signal,
+    liveness: liveness::Liveness,
 }
 
 #[derive(Debug, Default)]
 struct Waiting {
     waker: Option<Waker>,
     response: Option<Response>,
+    /// How long a healthy broker may hold the response back.
+    held: Duration,
+}
+
+/// Ends its link when it is dropped.
+struct Opening<'a>(Option<&'a Link>);
+
+impl Drop for Opening<'_> {
+    fn drop(&mut self) {
+        self.0.into_iter().for_each(Link::end);
+    }
 }
 
 impl Link {
@@ -128,13 +141,19 @@ impl Link {
             queued: Cell::new(0),
             written: Cell::new(0),
             progress: Signal::default(),
+            liveness: liveness::Liveness::default(),
         });
         R::spawn(read(Rc::clone(&link), reader));
         R::spawn(write(Rc::clone(&link), writer));
+
+        // The two tasks would keep the socket if the caller stopped waiting.
+        let mut opening = Opening(Some(&link));
         let opened = match (link.learn_versions::<R>(timeout).await, &security.sasl) {
             (Ok(()), Some(sasl)) => link.stay_logged_in::<R>(sasl, client_id, timeout).await,
             (learned, _) => learned,
         };
+        opening.0 = None;
+        drop(opening);
         match opened {
             Ok(()) => Ok(link),
             Err(error) => {
@@ -157,7 +176,10 @@ impl Link {
         for version in [ApiVersions::VERSION, 0] {
             let head = RequestHead::new(ApiKey::ApiVersions, version);
             let answer = self.send(head, |out| ApiVersions.encode(version, out))?;
+            let clock = R::clock();
+            let sent = clock.now();
             let response = self.within::<R>(timeout, "ApiVersions", answer).await?;
+            self.liveness.measure_round_trip(sent, clock.now());
             let decoded = ApiVersions::decode_any(version, &response.body);
             match decoded.map_err(|error| self.protocol(&error.to_string()))? {
                 Some(versions) => {
@@ -188,6 +210,11 @@ impl Link {
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.is_open() && self.connection.borrow().has_room()
+    }
+
+    /// Whether no request waits for its response.
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.borrow().is_empty()
     }
 
     /// The version to use.
@@ -226,6 +253,7 @@ impl Link {
             .map_err(|error| ClientError::Usage(format!("the request cannot be sent: {error}")))?;
         if head.answered {
             self.waiting.borrow_mut().insert(tag, Waiting::default());
+            self.liveness.note_request();
         }
         let place = self.queued.get() + 1;
         self.queued.set(place);
@@ -296,7 +324,7 @@ impl Link {
         self.lost("the client closed it".to_string());
     }
 
-    fn lost(&self, reason: String) {
+    pub(super) fn lost(&self, reason: String) {
         self.close(ClientError::Disconnected {
             address: self.address.clone(),
             reason,
@@ -367,6 +395,7 @@ async fn read(link: Rc<Link>, mut reader: impl Reader) {
     let mut buffer = vec![0; FIRST_READ_BYTES];
     while let Some((result, returned)) = reader.read(buffer, link.ended()).await {
         buffer = returned;
+        link.liveness.note_read();
         match result {
             Ok(0) => link.lost("the broker closed it".to_string()),
             Ok(count) => {
@@ -434,6 +463,14 @@ pub struct Answer {
 }
 
 impl Answer {
+    /// Says how long a healthy broker may hold the response back.
+    pub(super) fn held_for(self, held: Duration) -> Answer {
+        if let Some(waiting) = self.link.waiting.borrow_mut().get_mut(&self.tag) {
+            waiting.held = held;
+        }
+        self
+    }
+
     /// Whether [`Answer::take`] has something.
     pub(super) fn is_finished(&self) -> bool {
         !self.link.is_open()

@@ -12,10 +12,11 @@ use highwater_base::{ErrorCode, TopicId};
 
 use self::sessions::Session;
 use super::client::{Client, RETRY_BACKOFF};
+use super::group::LEAVE_TIMEOUT;
 use super::runtime::Runtime;
 use crate::calls::{Acknowledge, FindCoordinator, ShareHeartbeat};
 use crate::driver::signal::{Signal, unless};
-use crate::error::{ClientError, ErrorKind};
+use crate::error::{ClientError, Request, Setback, action};
 use crate::record::FetchedRecord;
 
 /// How a [`ShareConsumer`] fetches. The group's settings on the broker decide everything else.
@@ -26,6 +27,8 @@ pub struct ShareSettings {
     /// The records that one fetch locks, rounded up to a batch unless `is_exact`.
     pub max_records: i32,
     pub is_exact: bool,
+    /// Fetch from one leader at a time, so that `max_records` limits the locks of all leaders together.
+    pub fetches_in_turn: bool,
     pub max_bytes: i32,
     pub max_wait_ms: i32,
 }
@@ -37,6 +40,7 @@ impl ShareSettings {
             group: group.to_owned(),
             max_records: 500,
             is_exact: false,
+            fetches_in_turn: false,
             max_bytes: 8 << 20,
             max_wait_ms: 500,
         }
@@ -79,11 +83,14 @@ struct State {
     /// One for each broker. A number is not used again.
     sessions: BTreeMap<u64, Session>,
     last_session: u64,
+    /// With `fetches_in_turn`: the leader that was asked last.
+    last_leader: Option<i32>,
     records: Vec<SharedRecord>,
-    /// For the next poll, the next commit, and people who wonder why nothing comes.
-    fatal: Option<ClientError>,
+    /// Of the fetches, and of the heartbeats.
+    setback: Setback,
+    member_setback: Setback,
+    /// For the next commit.
     unacknowledged: Option<ClientError>,
-    trouble: Option<ClientError>,
     refresh_ns: u64,
 }
 
@@ -115,12 +122,13 @@ impl<R: Runtime> Worker<R> {
         });
     }
 
-    fn note(&self, error: ClientError) {
+    fn note(&self, request: Request, error: ClientError) {
         let state = &mut *self.state.borrow_mut();
-        match error.kind() {
-            ErrorKind::Fatal => state.fatal = Some(error),
-            ErrorKind::Retriable => state.trouble = Some(error),
-        }
+        let setback = match request {
+            Request::Member => &mut state.member_setback,
+            _ => &mut state.setback,
+        };
+        setback.failed(self.client.now(), action(request, &error), error);
     }
 
     async fn stay_member(self: Rc<Self>) {
@@ -134,6 +142,7 @@ impl<R: Runtime> Worker<R> {
             match self.client.call_found(&find, &coordinator, &call).await {
                 Ok(status) => {
                     call.epoch = status.epoch;
+                    self.state.borrow_mut().member_setback.succeeded();
                     pause = Duration::from_millis(status.interval_ms.max(1) as u64);
                     if let Some(assigned) = status.assignment {
                         self.state.borrow_mut().assigned = assigned;
@@ -147,7 +156,7 @@ impl<R: Runtime> Worker<R> {
                 {
                     call.epoch = 0
                 }
-                Err(error) => self.note(error),
+                Err(error) => self.note(Request::Member, error),
             }
             self.changed.notify();
             R::sleep(pause).await;
@@ -182,13 +191,14 @@ impl<R: Runtime> ShareConsumer<R> {
     /// Sends the pending acknowledgements, and waits up to `timeout` for records. It may be cancelled.
     ///
     /// # Errors
-    /// One that retrying does not end, such as a missing right.
+    /// A broker keeps rejecting the worker, as for a missing right. It goes on once that has passed.
     pub async fn poll(&self, timeout: Duration) -> Result<Vec<SharedRecord>, ClientError> {
         let worker = &self.0;
         let next = async {
             loop {
                 let seen = [worker.changed.seen(), worker.client.inner.changed.seen()];
-                worker.state.borrow_mut().fatal.take().map_or(Ok(()), Err)?;
+                worker.state.borrow_mut().member_setback.take_report()?;
+                worker.state.borrow_mut().setback.take_report()?;
                 let records = std::mem::take(&mut worker.state.borrow_mut().records);
                 worker.send(records.is_empty());
                 if !records.is_empty() {
@@ -257,7 +267,13 @@ impl<R: Runtime> ShareConsumer<R> {
     /// # Errors
     /// One since the last commit has failed, so its record may be delivered again. The consumer goes on.
     pub async fn commit(&self) -> Result<(), ClientError> {
-        self.send_acknowledgements().await;
+        if self.is_acknowledging() {
+            let sent = async {
+                self.send_acknowledgements().await;
+                Ok(())
+            };
+            self.0.client.limited(sent).await?;
+        }
         self.0
             .state
             .borrow_mut()
@@ -280,7 +296,9 @@ impl<R: Runtime> ShareConsumer<R> {
     /// What fails at the moment and is retried.
     #[must_use]
     pub fn trouble(&self) -> Option<ClientError> {
-        self.0.state.borrow().trouble.clone()
+        let state = self.0.state.borrow();
+        let of_member = state.member_setback.trouble.clone();
+        of_member.or_else(|| state.setback.trouble.clone())
     }
 
     /// Commits, releases the other records, and leaves the group.
@@ -296,7 +314,7 @@ impl<R: Runtime> ShareConsumer<R> {
         };
         drop(self);
         // If this fails, the member's session times out.
-        let _ = client.call_coordinator(&leave.group, &leave).await;
+        let _ = R::timeout(LEAVE_TIMEOUT, client.call_coordinator(&leave.group, &leave)).await;
         committed
     }
 }

@@ -44,6 +44,13 @@ struct Waiting {
 }
 
 impl Signal {
+    /// Allocates now what the first wait would.
+    pub fn reserve(&self) {
+        let wakers = &mut self.waiting.borrow_mut().wakers;
+        wakers.insert(u64::MAX, Waker::noop().clone());
+        wakers.remove(&u64::MAX);
+    }
+
     /// Take this before looking at the state, then wait with [`Signal::changed_since`].
     pub fn seen(&self) -> u64 {
         self.changes.get()

@@ -3,10 +3,12 @@
 use std::cell::Cell;
 use std::ops::Range;
 
+use highwater_base::ErrorCode;
+use highwater_base::mutants::mutant;
 use highwater_base::transaction::{Outcome, Protocol};
 
 use super::Runtime;
-use super::client::Client;
+use super::client::{Client, RETRY_BACKOFF};
 use super::producer::ProducerHandle;
 use crate::RecordToSend;
 use crate::calls::{
@@ -200,14 +202,32 @@ impl<R: Runtime> TransactionalProducer<R> {
         if self.state.get() == State::Empty {
             return Ok(());
         }
-        let next = self.end(Outcome::Commit).await.inspect_err(|error| {
-            if is_final(error) {
-                self.state.set(State::Open);
-                self.fail(error);
+
+        let mut error = match self.end(Outcome::Commit).await {
+            Ok(next) => {
+                self.begin(next);
+                return Ok(());
             }
-        })?;
-        self.begin(next);
-        Ok(())
+            Err(error) => error,
+        };
+        if is_denial(&error) && !mutant("U72") {
+            // An earlier attempt may have committed, so the caller repeats this until the right is back.
+            R::sleep(RETRY_BACKOFF).await;
+        } else if is_final(&error) {
+            if let ClientError::Broker {
+                code: ErrorCode::ProducerFenced,
+                detail,
+                ..
+            } = &mut error
+            {
+                detail.get_or_insert_with(|| {
+                    "or the transaction has timed out; then an abort succeeds".to_owned()
+                });
+            }
+            self.state.set(State::Open);
+            self.fail(&error);
+        }
+        Err(error)
     }
 
     /// Whether a commit was requested and has no result yet.
@@ -219,7 +239,7 @@ impl<R: Runtime> TransactionalProducer<R> {
     /// Aborts, and makes the producer ready for the next transaction, also after a timeout.
     ///
     /// # Errors
-    /// PRODUCER_FENCED is final. After an error of the connection, call this again.
+    /// PRODUCER_FENCED is final. After an error of the connection or a denial, call this again.
     pub async fn abort(&mut self) -> Result<(), ClientError> {
         if self.is_in_doubt() {
             return Err(in_doubt());
@@ -309,6 +329,10 @@ impl<R: Runtime> TransactionalProducer<R> {
             )
             .await
     }
+}
+
+fn is_denial(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::TransactionalIdAuthorizationFailed)
 }
 
 /// Whether the coordinator has rejected a request for good.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::executor::{Executor, Polled};
 use crate::ClientError;
 use crate::config::{Config, Role};
-use crate::consumer::{FetchedBatch, Start};
+use crate::consumer::{FetchedBatch, Reset, Start};
 use crate::driver::any_runtime::ConsumerHandle;
 
 /// A consumer of assigned partitions that works only during [`Consumer::poll`]. It joins no group, and
@@ -37,6 +37,7 @@ impl Consumer {
     /// # Errors
     /// An address is invalid.
     pub fn with_config(config: &Config) -> Result<Consumer, ClientError> {
+        config.check_consumer(false)?;
         let (executor, client) = super::start(config)?;
         let _entered = executor.enter();
         let handle = ConsumerHandle::idle(&client, config.consumer.clone());
@@ -58,7 +59,7 @@ impl Consumer {
     ///
     /// # Errors
     /// A partition cannot go on, for example because its offset is out of range. That is returned once,
-    /// and the other partitions go on.
+    /// and the other partitions go on. A denial is returned every ten seconds while it lasts.
     pub fn poll(&mut self) -> Result<Option<FetchedBatch>, ClientError> {
         self.executor.turn(Duration::ZERO);
         self.handle.poll_batch()
@@ -84,11 +85,15 @@ impl Consumer {
         self.handle.position(topic, partition)
     }
 
-    /// Whether every partition was read up to the end that its last response named, or has ended with an
-    /// error of a poll.
+    /// Whether every partition was read up to the end that its last response named. A failed one was not.
     #[must_use]
     pub fn reached_end(&self) -> bool {
         self.handle.reached_end()
+    }
+
+    /// With `auto.offset.reset`: a partition that has gone on at another offset, once.
+    pub fn take_reset(&mut self) -> Option<Reset> {
+        self.handle.take_reset()
     }
 
     /// What delays records at the moment and is being retried, such as a lost connection.

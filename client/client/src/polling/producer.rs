@@ -88,8 +88,9 @@ impl Producer {
     /// The same with other settings, such as TLS and SASL.
     ///
     /// # Errors
-    /// An address is invalid, or `config` has a transactional id.
+    /// An address is invalid, or `config` has a transactional id or a setting that cannot be honoured.
     pub fn with_config(config: &Config) -> Result<Producer, ClientError> {
+        config.check_producer()?;
         if !config.transaction.id.is_empty() {
             return Err(ClientError::Usage(
                 "the polling producer has no transactions; remove transactional.id".to_owned(),
@@ -146,6 +147,15 @@ impl Producer {
         Err(SendError::NotReady)
     }
 
+    /// A record is rejected if the look-up of its topic has failed.
+    fn require_topic(&mut self, topic: &str) -> Result<i32, SendError> {
+        self.partitions(topic).inspect_err(|error| {
+            if let SendError::Failed(error) = error {
+                self.handle.handle_rejection(error);
+            }
+        })
+    }
+
     fn look_up(&self, topic: String) {
         let (client, lookups) = (self.client.clone(), Rc::clone(&self.lookups));
         let _entered = self.executor.enter();
@@ -178,7 +188,7 @@ impl Producer {
         record: &RecordToSend<'_>,
         value_bytes: usize,
     ) -> Result<Claim<'_>, SendError> {
-        self.partitions(topic)?;
+        self.require_topic(topic)?;
         let claimed = self.handle.claim(topic, record, value_bytes);
         claimed.map_err(|error| rejected(&self.client, &self.executor, error))
     }
@@ -188,7 +198,7 @@ impl Producer {
     /// # Errors
     /// See [`SendError`].
     pub fn send(&mut self, topic: &str, record: &RecordToSend<'_>) -> Result<u64, SendError> {
-        self.partitions(topic)?;
+        self.require_topic(topic)?;
         let sent = self.handle.try_send(topic, record);
         sent.map_err(|error| rejected(&self.client, &self.executor, error))
     }

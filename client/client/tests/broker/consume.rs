@@ -1,12 +1,12 @@
 //! Where a consumer starts, and what it sees from there.
 
 use highwater_base::ErrorCode;
-use highwater_client::RecordToSend;
-use highwater_client::calls::{DeleteRecords, OffsetSpec};
+use highwater_client::calls::{DeleteRecords, DeleteTopic, OffsetSpec, Target};
 use highwater_client::consumer::{ConsumerSettings, Start};
 use highwater_client::driver::Runtime;
 use highwater_client::driver::any_runtime::ConsumerHandle;
 use highwater_client::producer::ProducerSettings;
+use highwater_client::{ClientError, RecordToSend};
 
 use crate::suite::{PATIENCE, Suite, assert_contains, take, values};
 
@@ -97,4 +97,22 @@ pub async fn a_consumer_gets_what_comes_later<R: Runtime>(suite: Suite<R>) {
         assert_eq!(fetched.partition, partition);
         assert_eq!(values(&fetched.records), [text]);
     }
+}
+
+pub async fn a_deleted_topic_ends_a_read_to_the_end<R: Runtime>(suite: Suite<R>) {
+    let topic = suite.topic("deleted", 1).await;
+    let consumer = suite.consumer(&topic, &[0], Start::BEGINNING).await;
+    let delete = DeleteTopic {
+        name: topic.clone(),
+    };
+    let deleted = suite.client.call(Target::Controller, &delete).await;
+    deleted.expect("deleted");
+    let topics = [topic.clone()];
+    let is_gone = async || suite.client.require_topics(&topics).await.is_err();
+    suite.until("the topic is gone", is_gone).await;
+
+    // The consumer may have seen the former end.
+    consumer.assign(&topic, 0, Start::BEGINNING);
+    let read = R::timeout(PATIENCE, consumer.next_before_end()).await;
+    assert_eq!(read, Some(Err(ClientError::UnknownTopic { topic })));
 }

@@ -55,6 +55,10 @@ on_every_runtime! {
         every_kind_of_acknowledgement_delivers,
         an_idempotent_producer_keeps_order_with_five_in_flight,
         a_record_too_large_is_refused_where_the_limit_is,
+        a_burst_is_split_to_the_limit_of_its_topic,
+        short_lived_producers_spread_records_without_keys,
+        a_producer_outlives_its_topic,
+        a_denial_in_the_metadata_is_looked_up_again,
         a_record_of_a_megabyte_is_taken_where_the_topic_allows_it,
         every_partitioner_agrees_with_other_clients,
         a_steady_producer_does_not_allocate,
@@ -62,6 +66,7 @@ on_every_runtime! {
         deliveries_come_to_callers_that_wait;
     consume:
         a_consumer_starts_at_the_given_place,
+        a_deleted_topic_ends_a_read_to_the_end,
         a_position_that_is_gone_fails_or_moves,
         a_consumer_gets_what_comes_later;
     group:

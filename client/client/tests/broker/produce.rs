@@ -1,9 +1,10 @@
 //! What becomes of records that are sent.
 
 use highwater_base::ErrorCode;
-use highwater_client::calls::OffsetSpec;
+use highwater_client::calls::{CreateTopic, DeleteTopic, OffsetSpec, Target};
 use highwater_client::consumer::Start;
 use highwater_client::driver::Runtime;
+use highwater_client::metadata::MetadataAnswer;
 use highwater_client::partitioner::Partitioner;
 use highwater_client::producer::{Acks, ProducerSettings};
 use highwater_client::{ClientError, FetchedRecord, RecordToSend};
@@ -158,6 +159,97 @@ pub async fn a_record_too_large_is_refused_where_the_limit_is<R: Runtime>(suite:
     assert_contains(&error, &[&topic, "max.message.bytes"]);
     // The next record is none the worse for it.
     let sent = producer.send_and_wait(&topic, &value_of(b"small")).await;
+    assert_eq!(sent, Ok((0, Some(0))));
+}
+
+pub async fn a_burst_is_split_to_the_limit_of_its_topic<R: Runtime>(suite: Suite<R>) {
+    const RECORDS: usize = 3_000;
+    const TOO_LARGE: usize = 1_000;
+    for acks in [Acks::All, Acks::Leader] {
+        let limit = [("max.message.bytes", "20000")];
+        let topic = suite.topic_with("burst", 1, &limit).await;
+        let mut settings = ProducerSettings::default();
+        (settings.acks, settings.batch_bytes_max) = (acks, 100_000);
+        let producer = suite.producer(settings);
+        let first = producer.send_and_wait(&topic, &value_of(b"first")).await;
+        assert_eq!(first, Ok((0, Some(0))));
+
+        let mut deliveries = Vec::new();
+        for number in 1..RECORDS {
+            let value = vec![b'x'; if number == TOO_LARGE { 30_000 } else { 200 }];
+            let delivery = producer.send_with_delivery(&topic, &value_of(&value)).await;
+            deliveries.push(delivery.expect("queued"));
+        }
+        for (number, delivery) in (1..).zip(deliveries) {
+            let expected = match number {
+                TOO_LARGE => Err(Some(ErrorCode::MessageTooLarge)),
+                _ => Ok((0, Some((number - usize::from(number > TOO_LARGE)) as i64))),
+            };
+            let found = delivery.await.map_err(|error| error.code());
+            assert_eq!(found, expected, "record {number} with {acks:?}");
+        }
+    }
+}
+
+pub async fn short_lived_producers_spread_records_without_keys<R: Runtime>(suite: Suite<R>) {
+    let topic = suite.topic("spread", 6).await;
+    let mut partitions = std::collections::BTreeSet::new();
+    // By chance, they all pick the same partition once in 6^19 runs.
+    for _ in 0..20 {
+        let producer = suite.producer(ProducerSettings::default());
+        let sent = producer
+            .send_and_wait(&topic, &RecordToSend::default())
+            .await;
+        partitions.insert(sent.expect("delivered").0);
+    }
+    assert!(partitions.len() > 1, "{partitions:?}");
+}
+
+pub async fn a_producer_outlives_its_topic<R: Runtime>(suite: Suite<R>) {
+    let topic = suite.topic("again", 1).await;
+    let producer = suite.producer(ProducerSettings::default());
+    let sent = producer.send_and_wait(&topic, &value_of(b"old")).await;
+    assert_eq!(sent, Ok((0, Some(0))));
+
+    let delete = DeleteTopic {
+        name: topic.clone(),
+    };
+    let create = CreateTopic {
+        name: topic.clone(),
+        partitions: 1,
+        replication_factor: 1,
+        ..CreateTopic::default()
+    };
+    let client = &suite.client;
+    client
+        .call(Target::Controller, &delete)
+        .await
+        .expect("deleted");
+    client
+        .call(Target::Controller, &create)
+        .await
+        .expect("created");
+    let sent = producer.send_and_wait(&topic, &value_of(b"new")).await;
+    assert_eq!(sent.map(|(partition, _)| partition), Ok(0));
+}
+
+pub async fn a_denial_in_the_metadata_is_looked_up_again<R: Runtime>(suite: Suite<R>) {
+    let topic = suite.topic("denied", 1).await;
+    let denial = suite.client.with_metadata(|metadata| {
+        let mut denied = metadata.topic(&topic).expect("it is known").clone();
+        denied.error_code = ErrorCode::TopicAuthorizationFailed.code();
+        denied.partitions.clear();
+        MetadataAnswer {
+            brokers: metadata.brokers().cloned().collect(),
+            topics: vec![denied],
+            ..MetadataAnswer::default()
+        }
+    });
+    suite.client.forget_topics();
+    suite.client.learn(denial);
+
+    let producer = suite.producer(ProducerSettings::default());
+    let sent = producer.send_and_wait(&topic, &value_of(b"v")).await;
     assert_eq!(sent, Ok((0, Some(0))));
 }
 

@@ -9,7 +9,7 @@ use super::Report;
 use super::merge::merge;
 use crate::MirrorError;
 use crate::appending::{Run, append};
-use crate::batches::{Position, gap_marker};
+use crate::batches::Position;
 use crate::bulk::partitions::{Bound, EpochEnds, Epochs, ListBounds};
 use crate::bulk::take;
 use crate::reader::{Reader, leader};
@@ -33,7 +33,10 @@ impl<R: Runtime> Sites<R> {
         // No log ends there, and only a leader that knows of the mirror objects to the offset.
         let mut probe = [Run::new(
             (link.id, partition),
-            vec![gap_marker(i64::MAX - 2..i64::MAX - 1, -1)],
+            vec![highwater_base::gap::gap_marker(
+                i64::MAX - 2..i64::MAX - 1,
+                -1,
+            )],
         )];
         append::<R>(&leader.0, &mut probe).await?;
         let at = TopicPartition::new(topic, partition);

@@ -141,7 +141,7 @@ mod tests {
     use highwater_wire::records::RecordBatchBuilder;
 
     use super::*;
-    use crate::batches::gap_marker;
+    use highwater_base::gap::gap_marker;
 
     /// Batches and markers at random offsets, which it adds to `all`. A record's timestamp is its offset.
     fn log(prng: &mut Prng, all: &mut BTreeSet<i64>) -> Vec<Vec<u8>> {

@@ -174,6 +174,31 @@ async fn execute(it: &Arguments, client: &Client, plan: &Plan) -> Result<(), Com
     Ok(())
 }
 
+/// Returns whether the mirror has topics. The notes of a replaced mirror stay for a moment, and are no
+/// result.
+async fn await_start(
+    client: &Client,
+    name: &str,
+    mut old_notes: Vec<String>,
+) -> Result<bool, CommandError> {
+    let deadline_ns = client.now().plus_ms(START_MS);
+    loop {
+        Waiting::silent().on(client.now(), "").await;
+        let (all, now) = (describe(client, name).await?, client.now());
+        let notes = status::notes(&all);
+        old_notes.retain(|it| notes.contains(&it));
+
+        let has_result = if all.topics.is_empty() {
+            notes.iter().any(|it| !old_notes.contains(it))
+        } else {
+            status::rows(&all, name, now.wall_ms).all(|it| it.state != "starting")
+        };
+        if has_result || now.reached(deadline_ns) {
+            return Ok(!all.topics.is_empty());
+        }
+    }
+}
+
 pub(super) async fn run(it: &Arguments) -> Result<(), CommandError> {
     let Named { name, common } = &it.named;
     highwater_client::driver::addresses_of(&it.source)?;
@@ -210,21 +235,12 @@ pub(super) async fn run(it: &Arguments) -> Result<(), CommandError> {
             "nothing was changed, because this would {action}{needs}"
         )));
     }
+    // A mirror that does not exist yet has no notes.
+    let before = describe(&client, name).await;
+    let old_notes = before.iter().flat_map(status::notes).cloned().collect();
     execute(it, &client, &plan).await?;
 
-    let deadline_ns = client.now().plus_ms(START_MS);
-    let has_topics = loop {
-        Waiting::silent().on(client.now(), "").await;
-        let (all, now) = (describe(&client, name).await?, client.now());
-        let has_result = if all.topics.is_empty() {
-            !status::notes(&all).is_empty()
-        } else {
-            status::rows(&all, name, now.wall_ms).all(|it| it.state != "starting")
-        };
-        if has_result || now.reached(deadline_ns) {
-            break !all.topics.is_empty();
-        }
-    };
+    let has_topics = await_start(&client, name, old_notes).await?;
     let failure = (!has_topics).then(|| {
         CommandError::Failed(
             "the mirror exists and keeps trying, but it copies nothing yet; \

@@ -29,7 +29,7 @@ impl ConsumerBuilder {
         }
     }
 
-    /// Where to start. A group starts here only if it has no valid committed offset: `auto.offset.reset`.
+    /// Where to start. A group starts here only if it has no committed offset: `auto.offset.reset`.
     /// The default is [`Start::END`].
     pub fn start(mut self, start: Start) -> Self {
         self.start = start;
@@ -56,7 +56,7 @@ impl ConsumerBuilder {
         self
     }
 
-    /// How often a member commits by itself: `auto.commit.interval.ms`. The default is 5 seconds.
+    /// How often a member commits by itself: `auto.commit.interval.ms`. The default is one second.
     pub fn commit_interval(mut self, interval: Duration) -> Self {
         self.config.commit_interval_ms = Some(millis(interval));
         self
@@ -105,6 +105,7 @@ impl ConsumerBuilder {
         group: &str,
         topics: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Result<Consumer, ClientError> {
+        self.config.check_consumer(true)?;
         let (mut config, topics) = (self.config, checked_topics(group, topics)?);
         let Start::At(start) = self.start else {
             return Err(ClientError::Usage(
@@ -156,6 +157,7 @@ impl ConsumerBuilder {
         topic: &str,
         partitions: Option<Vec<i32>>,
     ) -> Result<Consumer, ClientError> {
+        self.config.check_consumer(false)?;
         let (config, start, topic) = (self.config, self.start, topic.to_owned());
         if let Start::Offset(offset) = start {
             check_offset(offset)?;

@@ -16,7 +16,7 @@ use crate::ClientError;
 use crate::async_api::message::Batch;
 use crate::async_api::remote::Steps;
 use crate::async_api::subscription::Subscription;
-use crate::consumer::{FetchedBatch, Start};
+use crate::consumer::{FetchedBatch, Position, Reset, Start};
 use crate::driver::{Rebalance, on_tokio};
 use crate::group::TopicPartition;
 
@@ -33,8 +33,8 @@ pub(super) enum Source {
     Assigned(on_tokio::ConsumerHandle),
 }
 
-/// What the feeder tells its consumer, in order. Each answers a demand or a call, or awaits a reply, which
-/// limits their number.
+/// What the feeder tells its consumer, in order. Each answers a demand or a call, awaits a reply, or is a
+/// change of the session or of a position, which limits their number.
 pub(super) enum News {
     /// The response to a demand, which may end with an error.
     Fetched(Vec<Arc<Batch>>, Option<ClientError>),
@@ -44,6 +44,10 @@ pub(super) enum News {
     Moved(Option<TopicPartition>),
     /// Whether the batches of this partition are held back.
     Paused(TopicPartition, bool),
+    /// Whether all batches are, because other members may have their partitions.
+    Suspended(bool),
+    /// It comes before the batches from the new position.
+    Reset(Reset),
 }
 
 /// What the consumer tells its feeder.
@@ -55,28 +59,37 @@ pub(super) struct Signals {
     pub was_polled: AtomicBool,
 }
 
+/// A batch that the application has got, and the position after it.
+type Handed = (Arc<Batch>, Position);
+
 pub(super) struct Feeder {
     source: Source,
     news: mpsc::UnboundedSender<News>,
     /// The batches that were handed over and may have unfinished records, oldest first.
-    handed: Rc<RefCell<Vec<Arc<Batch>>>>,
+    handed: Rc<RefCell<Vec<Handed>>>,
+    /// An error that came while the application had records, for its next demand.
+    deferred: RefCell<Option<ClientError>>,
 }
 
 impl Feeder {
     pub fn new(mut source: Source, news: mpsc::UnboundedSender<News>) -> Feeder {
-        let handed = Rc::<RefCell<Vec<Arc<Batch>>>>::default();
+        let handed = Rc::<RefCell<Vec<Handed>>>::default();
         if let Source::Group(member, _) = &mut source {
             let handed = Rc::clone(&handed);
             member.hold_back_with(move |place| {
                 let handed = handed.borrow();
-                let mut batches = handed.iter().filter(|batch| batch.place == *place);
-                batches.find_map(|batch| batch.first_unfinished())
+                let mut batches = handed.iter().filter(|(batch, _)| batch.place == *place);
+                batches.find_map(|(batch, end)| {
+                    let offset = batch.first_unfinished()?;
+                    Some(Position { offset, ..*end })
+                })
             });
         }
         Feeder {
             source,
             news,
             handed,
+            deferred: RefCell::new(None),
         }
     }
 
@@ -87,6 +100,7 @@ impl Feeder {
         tokio::select! {
             biased;
             () = steps.serve(&mut for_steps) => {}
+            () = feeder.guard_session() => {}
             () = feeder.feed(signals) => {}
         }
 
@@ -105,12 +119,41 @@ impl Feeder {
 
             if let Source::Group(member, _) = &self.source {
                 let mut handed = self.handed.borrow_mut();
-                handed.retain(|batch| {
+                handed.retain(|(batch, _)| {
                     batch.first_unfinished().is_some() && member.owns(&batch.place)
                 });
                 handed.extend(batches.iter().cloned());
             }
-            self.tell(News::Fetched(batches, failure));
+
+            self.tell_resets();
+            let batches = batches.into_iter().map(|(batch, _)| batch);
+            self.tell(News::Fetched(batches.collect(), failure));
+        }
+    }
+
+    fn tell_resets(&self) {
+        let next = || match &self.source {
+            Source::Group(member, _) => member.take_reset(),
+            Source::Assigned(handle) => handle.take_reset(),
+        };
+        while let Some(reset) = next() {
+            self.tell(News::Reset(reset));
+        }
+    }
+
+    /// Holds back the records that the application has got while the member is not sure of its partitions.
+    async fn guard_session(&self) {
+        let Source::Group(member, _) = &self.source else {
+            return std::future::pending().await;
+        };
+        let mut is_suspended = false;
+        loop {
+            let left = member.reading_time_left();
+            let is_in_doubt = left.is_none() && !self.handed.borrow().is_empty();
+            if std::mem::replace(&mut is_suspended, is_in_doubt) != is_in_doubt {
+                self.tell(News::Suspended(is_suspended));
+            }
+            tokio::time::sleep(left.unwrap_or(TICK)).await;
         }
     }
 
@@ -123,23 +166,23 @@ impl Feeder {
             .is_err()
         {
             if signals.was_polled.swap(false, Ordering::Relaxed) {
-                // The next demand meets the same failure, and returns it.
-                drop(
-                    member
-                        .attend(async |change| self.announce(change).await)
-                        .await,
-                );
+                let attended = member.attend(async |change| self.announce(change).await);
+                if let Err(error) = attended.await {
+                    self.deferred.replace(Some(error));
+                }
             }
         }
     }
 
     /// Waits for one batch, and adds those that are there too. It does not wait again after the first,
     /// because a commit must find every batch in `handed`.
-    async fn fetch(&self, batches: &mut Vec<Arc<Batch>>) -> Result<(), ClientError> {
+    async fn fetch(&self, batches: &mut Vec<Handed>) -> Result<(), ClientError> {
+        self.deferred.take().map_or(Ok(()), Err)?;
+
         let (mut next, mut bytes) = (Some(self.first_batch().await?), 0);
         while let Some(fetched) = next.take() {
             bytes += fetched.records_and_bytes().1;
-            batches.push(Arc::new(Batch::copy_of(&fetched)));
+            batches.push((Arc::new(Batch::copy_of(&fetched)), fetched.end));
             if batches.len() < BATCHES_MAX && bytes < BYTES_MAX {
                 next = match &self.source {
                     Source::Group(member, _) => member.take_fetched()?,
@@ -151,25 +194,34 @@ impl Feeder {
     }
 
     async fn first_batch(&self) -> Result<FetchedBatch, ClientError> {
-        match &self.source {
-            Source::Assigned(handle) => handle.next_batch().await,
-            Source::Group(member, _) => loop {
-                let polled =
-                    member.poll_batch(POLL_WAIT, async |change| self.announce(change).await);
-                if let Some(fetched) = polled.await? {
-                    return Ok(fetched);
+        loop {
+            let polled = match &self.source {
+                Source::Assigned(handle) => tokio::time::timeout(POLL_WAIT, handle.next_batch())
+                    .await
+                    .ok()
+                    .transpose()?,
+                Source::Group(member, _) => {
+                    member
+                        .poll_batch(POLL_WAIT, async |change| self.announce(change).await)
+                        .await?
                 }
-            },
+            };
+            match polled {
+                Some(fetched) => return Ok(fetched),
+                // No record may follow a reset for a long time.
+                None => self.tell_resets(),
+            }
         }
     }
 
     /// Waits until the application has seen a rebalance, and has had the chance to commit or seek.
     async fn announce(&self, change: Rebalance) {
+        self.tell_resets();
         if let Rebalance::Assigned(places) = &change {
             // What is left from an earlier assignment would take commits back.
             self.handed
                 .borrow_mut()
-                .retain(|batch| !places.contains(&batch.place));
+                .retain(|(batch, _)| !places.contains(&batch.place));
         }
         let (seen, reply) = oneshot::channel();
         self.tell(News::Rebalance(change, seen));
@@ -213,7 +265,7 @@ impl Feeder {
         }
         self.handed
             .borrow_mut()
-            .retain(|batch| batch.place != place);
+            .retain(|(batch, _)| batch.place != place);
         self.tell(News::Moved(Some(place)));
         Ok(())
     }

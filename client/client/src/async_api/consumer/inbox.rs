@@ -22,6 +22,7 @@ pub(super) struct Inbox {
     /// It comes after the waiting messages.
     failure: Option<ClientError>,
     paused: BTreeSet<TopicPartition>,
+    is_suspended: bool,
     has_demanded: bool,
     /// The application is working on this message.
     current: Option<Message>,
@@ -43,6 +44,7 @@ impl Inbox {
             waiting: VecDeque::new(),
             failure: None,
             paused: BTreeSet::new(),
+            is_suspended: false,
             has_demanded: false,
             current: None,
             rebalance: None,
@@ -115,7 +117,8 @@ impl Inbox {
     }
 
     fn next_message(&mut self) -> Option<Message> {
-        let is_active = |message: &Message| !self.paused.contains(&message.batch.place);
+        let is_active =
+            |message: &Message| !self.is_suspended && !self.paused.contains(&message.batch.place);
         let at = self.waiting.iter().position(is_active)?;
         let message = self.waiting[at].clone();
 
@@ -142,6 +145,8 @@ impl Inbox {
             News::Moved(Some(place)) => self.waiting.retain(|message| message.batch.place != place),
             News::Paused(place, true) => drop(self.paused.insert(place)),
             News::Paused(place, false) => drop(self.paused.remove(&place)),
+            News::Suspended(is_suspended) => self.is_suspended = is_suspended,
+            News::Reset(reset) => return Some(Event::Reset(reset)),
             News::Rebalance(change, seen) => {
                 self.rebalance = Some(seen);
                 return Some(self.follow(change));

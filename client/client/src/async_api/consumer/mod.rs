@@ -22,6 +22,7 @@ use super::remote::{self, Remote};
 use super::{Client, Message};
 use crate::ClientError;
 use crate::calls::OffsetCommit;
+use crate::consumer::Reset;
 use crate::driver::on_tokio;
 use crate::group::TopicPartition;
 
@@ -37,6 +38,8 @@ pub enum Event {
     Revoked(BTreeSet<TopicPartition>),
     /// Other members may already have these partitions, so their offsets cannot be committed.
     Lost(BTreeSet<TopicPartition>),
+    /// The position in a partition was no longer valid. The next messages come from another offset.
+    Reset(Reset),
 }
 
 /// A consumer, which is a [`Stream`] of messages. It comes from [`Client::consumer`].
@@ -86,14 +89,34 @@ impl Consumer {
 
     /// Waits for the next message, and follows rebalances meanwhile. Safe to cancel, as is the stream.
     ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(mut consumer: Consumer) -> Result<(), ClientError> {
+    /// let message = consumer.recv().await?;
+    /// println!("{}: {:?}", message.offset(), message.value());
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
-    /// A partition cannot go on, which is returned once. Or the group rejects the member for good.
+    /// A partition cannot go on, which is returned once, or the member is fenced. Or a broker keeps
+    /// rejecting the consumer, as for a missing right: that comes every ten seconds, and is not final.
     pub async fn recv(&mut self) -> Result<Message, ClientError> {
         let next = poll_fn(|context| Pin::new(&mut *self).poll_next(context));
         next.await.unwrap_or(Err(ClientError::Ended))
     }
 
     /// Waits for the next message or change of the assignment. Safe to cancel.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(mut consumer: Consumer) -> Result<(), ClientError> {
+    /// match consumer.next_event().await? {
+    ///     Event::Message(message) => println!("{:?}", message.value()),
+    ///     Event::Reset(reset) => eprintln!("{reset}"),
+    ///     _ => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Consumer::recv`].
@@ -104,6 +127,14 @@ impl Consumer {
 
     /// Commits the offsets after all messages that were returned. If this is cancelled, they may be
     /// committed all the same.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(mut consumer: Consumer) -> Result<(), ClientError> {
+    /// println!("{:?}", consumer.recv().await?.value());
+    /// consumer.commit().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The consumer has no group. Or `NotMember`: it has given up a partition before its messages were
@@ -149,6 +180,13 @@ impl Consumer {
     }
 
     /// Goes on at `offset` in an assigned partition. If this is cancelled, it may still take effect.
+    ///
+    /// ```no_run
+    /// # use highwater_client::*;
+    /// # async fn run(mut consumer: Consumer) -> Result<(), ClientError> {
+    /// consumer.seek("orders", 0, 1_000).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The partition is not assigned to this consumer, or the offset is negative.

@@ -5,6 +5,9 @@ use crate::calls::FetchMetadata;
 use crate::driver::Runtime;
 use crate::error::{ClientError, ErrorKind};
 
+/// How long a broker may deny that a topic exists because its metadata lags.
+const METADATA_LAG_MS: u64 = 2_000;
+
 impl<R: Runtime> Client<R> {
     /// Requests metadata of these topics in the background, unless that is under way.
     pub(crate) fn refresh_in_background(&self, topics: Vec<String>) {
@@ -36,23 +39,10 @@ impl<R: Runtime> Client<R> {
     /// # Errors
     /// No broker answers.
     pub async fn refresh(&self, topics: Option<Vec<String>>) -> Result<(), ClientError> {
-        let refreshed = self.fetch_metadata(topics).await;
+        let answer = self.limited(self.ask_any(&FetchMetadata { topics })).await;
+        let refreshed = answer.map(|answer| self.learn(answer));
         self.note(Source::Metadata, &refreshed);
         refreshed
-    }
-
-    async fn fetch_metadata(&self, topics: Option<Vec<String>>) -> Result<(), ClientError> {
-        let link = self.any_link().await?;
-        let call = FetchMetadata { topics };
-        let answer = match self.call_on(&link, &call).await {
-            // That broker has just failed, but any other can answer.
-            Err(ClientError::Disconnected { .. }) => {
-                self.call_on(&self.any_link().await?, &call).await?
-            }
-            answer => answer?,
-        };
-        self.learn(answer);
-        Ok(())
     }
 
     /// Takes in the response to a [`FetchMetadata`] that the caller has sent itself.
@@ -80,7 +70,14 @@ impl<R: Runtime> Client<R> {
     /// # Errors
     /// The topic does not exist, or no broker answers.
     pub async fn topic_partitions(&self, topic: &str) -> Result<i32, ClientError> {
-        let deadline_ns = self.now().plus_ms(self.inner.settings.call_timeout_ms);
+        match self.with_metadata(|metadata| metadata.partition_count(topic)) {
+            Ok(count) => Ok(count),
+            Err(_) => self.limited(self.wait_for_topic(topic)).await,
+        }
+    }
+
+    async fn wait_for_topic(&self, topic: &str) -> Result<i32, ClientError> {
+        let deadline_ns = self.call_deadline_ns();
         loop {
             let known = self.with_metadata(|metadata| metadata.partition_count(topic));
             match known {
@@ -105,6 +102,25 @@ impl<R: Runtime> Client<R> {
                 settled => return settled,
             }
         }
+    }
+
+    /// Asks the brokers whether these topics still exist. Without a response it does not fail.
+    ///
+    /// # Errors
+    /// [`ClientError::UnknownTopic`], once the brokers have said so for two seconds.
+    pub async fn require_topics(&self, topics: &[String]) -> Result<(), ClientError> {
+        let deadline_ns = self.now().plus_ms(METADATA_LAG_MS);
+        while self.refresh(Some(topics.to_vec())).await.is_ok() {
+            let is_missing = |name: &&String| self.with_metadata(|it| it.topic(name).is_none());
+            let Some(topic) = topics.iter().find(is_missing).cloned() else {
+                break;
+            };
+            if self.now().reached(deadline_ns) {
+                return Err(ClientError::UnknownTopic { topic });
+            }
+            R::sleep(RETRY_BACKOFF).await;
+        }
+        Ok(())
     }
 
     /// Waits briefly until every reachable broker knows so many partitions of a topic, because a new

@@ -7,14 +7,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use highwater_base::TopicId;
+use highwater_base::mutants::mutant;
 
 use super::{SharedRecord, Worker};
 use crate::calls::{Acknowledge, ShareAcknowledge, ShareExchange, ShareFetch, SharedPartition};
 use crate::driver::{Link, Runtime};
-use crate::error::ClientError;
+use crate::error::{self, ClientError};
 
 type Partition = (TopicId, i32);
+type ByLeader = BTreeMap<i32, BTreeSet<Partition>>;
 const BACKOFF_MS: u64 = 25;
+/// The longest that a leader without records keeps the others waiting for their turn.
+const TURN_MS: i32 = 25;
 
 #[derive(Default)]
 pub(super) struct Session {
@@ -51,6 +55,16 @@ impl Session {
     }
 }
 
+/// One of the partitions with its leader, chosen by random bits.
+fn one_of(all: &ByLeader, bits: u64) -> ByLeader {
+    let count: usize = all.values().map(BTreeSet::len).sum();
+    let mut pairs = all
+        .iter()
+        .flat_map(|(leader, own)| own.iter().map(move |it| (*leader, *it)));
+    let chosen = pairs.nth(bits as usize % count.max(1));
+    ByLeader::from_iter(chosen.map(|(leader, partition)| (leader, BTreeSet::from([partition]))))
+}
+
 impl<R: Runtime> Worker<R> {
     fn refresh(&self) {
         let now = self.client.now();
@@ -74,7 +88,7 @@ impl<R: Runtime> Worker<R> {
             .find(has_id)
     }
 
-    fn by_leader(&self) -> BTreeMap<i32, BTreeSet<Partition>> {
+    fn by_leader(&self) -> ByLeader {
         let mut all = BTreeMap::<_, BTreeSet<_>>::new();
         let assigned = self.state.borrow().assigned.clone();
         for (id, numbers) in assigned {
@@ -100,6 +114,21 @@ impl<R: Runtime> Worker<R> {
             BTreeMap::new()
         };
         let state = &mut *self.state.borrow_mut();
+        let mut wait_ms = self.settings.borrow().max_wait_ms;
+        let takes_turns = self.settings.borrow().fetches_in_turn;
+        if takes_turns && state.last_session == 0 && !mutant("U75") {
+            // Workers that end after one job would otherwise all take it from the same partition.
+            wait_ms = wait_ms.min(TURN_MS);
+            wanted = one_of(&wanted, R::unique_bits());
+        } else if takes_turns && wanted.len() > 1 {
+            wait_ms = wait_ms.min(TURN_MS);
+            let is_idle = state.sessions.values().all(|it| it.in_flight.is_none());
+            let later = wanted.keys().find(|it| Some(**it) > state.last_leader);
+            let next = later.or(wanted.keys().next()).copied().filter(|_| is_idle);
+            wanted.retain(|leader, _| Some(*leader) == next);
+            state.last_leader = next.or(state.last_leader);
+        }
+
         for &broker in wanted.keys() {
             if state.sessions.values().all(|it| it.broker != broker) {
                 state.last_session += 1;
@@ -113,13 +142,13 @@ impl<R: Runtime> Worker<R> {
         {
             let wanted = wanted.remove(&session.broker).unwrap_or_default();
             if !wanted.is_empty() || !session.pending.is_empty() {
-                let request = self.next_request(session, wanted);
+                let request = self.next_request(session, wanted, wait_ms);
                 self.spawn(Rc::clone(self).exchange(*id, request));
             }
         }
     }
 
-    fn next_request(&self, it: &mut Session, wanted: BTreeSet<Partition>) -> Request {
+    fn next_request(&self, it: &mut Session, wanted: BTreeSet<Partition>, wait_ms: i32) -> Request {
         it.in_flight = Some(!it.pending.is_empty());
         let mut session = ShareExchange {
             group: self.heartbeat.group.clone(),
@@ -141,7 +170,7 @@ impl<R: Runtime> Worker<R> {
         Request::Fetch(ShareFetch {
             session,
             forgotten,
-            max_wait_ms: settings.max_wait_ms,
+            max_wait_ms: wait_ms,
             max_bytes: settings.max_bytes,
             max_records: settings.max_records.max(1),
             is_exact: settings.is_exact,
@@ -160,14 +189,7 @@ impl<R: Runtime> Worker<R> {
             link
         } else {
             let broker = self.session(id).broker;
-            let address = self.client.with_metadata(|all| {
-                all.broker(broker)
-                    .map(|it| format!("{}:{}", it.host, it.port))
-            });
-            let link = self
-                .client
-                .open(&address.ok_or(ClientError::UnknownBroker { id: broker })?)
-                .await?;
+            let link = self.client.open(&self.client.address_of(broker)?).await?;
             Rc::clone(self.session(id).link.insert(link))
         };
         match request {
@@ -179,7 +201,9 @@ impl<R: Runtime> Worker<R> {
     async fn exchange(self: Rc<Self>, id: u64, request: Request) {
         match self.call(id, request).await {
             Ok(partitions) => {
-                self.state.borrow_mut().trouble = None;
+                if partitions.iter().all(|it| it.error.is_none()) {
+                    self.state.borrow_mut().setback.succeeded();
+                }
                 let backs_off = partitions.iter().any(|it| it.error.is_some())
                     && partitions.iter().all(|it| it.records.is_empty());
                 partitions.into_iter().for_each(|it| self.receive(id, it));
@@ -189,7 +213,7 @@ impl<R: Runtime> Worker<R> {
                 self.session(id).in_flight = None;
             }
             Err(error) => {
-                self.note(error.clone());
+                self.note(error::Request::Fetch, error.clone());
                 self.refresh();
                 R::sleep(Duration::from_millis(BACKOFF_MS)).await;
                 let state = &mut *self.state.borrow_mut();
@@ -208,7 +232,7 @@ impl<R: Runtime> Worker<R> {
 
     fn receive(&self, session: u64, it: SharedPartition) {
         if let Some(error) = it.error {
-            self.note(error);
+            self.note(error::Request::Fetch, error);
             self.refresh();
         }
         let (topic_id, partition) = it.partition;
