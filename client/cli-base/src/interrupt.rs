@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::CommandError;
 
@@ -35,6 +35,20 @@ impl Interrupt {
             flag,
             is_noticed: Cell::new(false),
         })
+    }
+
+    /// Also takes the loss of the terminal as the first signal, unless `nohup` has turned that off.
+    pub fn or_hang_up(self) -> Result<Interrupt, CommandError> {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+        let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+
+        if ignored.is_some_and(|mask| mask & (1 << (SIGHUP - 1)) == 0) {
+            signal_hook::flag::register(SIGHUP, Arc::clone(&self.flag)).map_err(|error| {
+                CommandError::Failed(format!("cannot wait for a hang-up: {error}"))
+            })?;
+        }
+        Ok(self)
     }
 
     pub fn has_come(&self) -> bool {

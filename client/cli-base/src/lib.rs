@@ -2,7 +2,7 @@
 //!
 //! The console, `highwater bench` and the node's tools use these parts too.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when the reader is gone.
 
 pub mod arguments;
@@ -16,6 +16,7 @@ pub mod interrupt;
 pub mod moment;
 pub mod names;
 pub mod offsets;
+pub mod open_transactions;
 pub mod output;
 pub mod position;
 pub mod printable;

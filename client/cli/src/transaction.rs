@@ -28,7 +28,7 @@ pub(crate) const HELP: &str = "Examples:
   highwater transaction describe billing-1
   highwater transaction abort billing-1";
 
-const COORDINATORS: Coordinators = Coordinators::TRANSACTIONS;
+pub(crate) const COORDINATORS: Coordinators = Coordinators::TRANSACTIONS;
 
 const STATES: [&str; 6] = [
     "Empty",

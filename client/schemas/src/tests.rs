@@ -33,6 +33,20 @@ fn through(schema: &Schema, json: &str) -> Result<String, String> {
 }
 
 #[test]
+fn an_avro_schema_may_have_comments() {
+    let text = r#"/* Lizenz für **alle** */
+        {"type": "record", "name": "Link", // The only field:
+         "fields": [{"name": "to", "type": "string", "default": "http://a/*b*/#c"}]} // End"#;
+    let link = through(&parsed("AVRO", text), "{}");
+    assert_eq!(link.as_deref(), Ok(r#"{"to":"http://a/*b*/#c"}"#));
+
+    for wrong in [r#"/* "long""#, r#"/ "long""#, r#""long" /"#] {
+        let parsed = Schema::parse("AVRO", wrong, &References::Listed(Vec::new()));
+        assert!(parsed.is_err(), "{wrong}");
+    }
+}
+
+#[test]
 fn samples_return_unchanged_and_edited_ones_are_rejected_or_stable() {
     let mut catalog = Catalog::default();
     let mut random = Prng::new(1);

@@ -35,9 +35,15 @@ use crate::timeline::{Timing, speed};
 With --group every member gets some of the partitions. Printed records are committed, and the next
 run resumes after them; --from-beginning applies to partitions without a committed offset.
 
+Only committed records are printed. A range that an open transaction holds up ends after 2s, or
+after --timeout, and names the offsets that it leaves out.
+
+Exit code 1: outside a group, committed records of the range are behind an open transaction; or
+another failure.
 Exit code 3: the end or the timeout was reached without a record to print.")]
 pub struct ConsumeArguments {
-    /// Names or patterns of topics. Outside a group, topics and partitions created later are read too.
+    /// Names or patterns of topics. Outside a group, topics and partitions created later are read too,
+    /// unless the end is an offset or lies in the past.
     #[arg(required_unless_present = "properties", value_name = "TOPIC")]
     pub(super) topics: Vec<String>,
     #[command(flatten)]
@@ -89,7 +95,7 @@ pub(super) struct RangeArguments {
     )]
     pub from_timestamp: Option<Moment>,
     /// The last N records of each partition; then it ends, unless --follow is given. Transaction markers
-    /// and compacted records do not count, nor do aborted records with read_committed.
+    /// and aborted or compacted records do not count.
     #[arg(long, group = "start", value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     pub tail: Option<i64>,
     /// Stop before this position. Without a start it reads from the beginning.
@@ -101,8 +107,8 @@ pub(super) struct RangeArguments {
     /// End when every partition was read up to its high-water mark.
     #[arg(short, long)]
     pub exit_at_end: bool,
-    /// read_committed leaves out aborted transactions and stops before open ones. The default is
-    /// read_uncommitted; --raw always uses read_committed.
+    /// read_committed, the default, leaves out aborted transactions and stops before open ones.
+    /// read_uncommitted prints their records too, except with --raw.
     #[arg(long, value_name = "LEVEL", value_parser = isolation_named)]
     pub isolation_level: Option<Isolation>,
     /// Read the topic as a table: from the beginning to the end, then print the last record of each key,
@@ -113,7 +119,7 @@ pub(super) struct RangeArguments {
     #[arg(short = 'n', short_alias = 'c', long, aliases = ["max-messages", "num", "count"],
         value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub max_records: Option<u64>,
-    /// End when no record has come for this long, like 5s.
+    /// End when no record has come for this long, like 5s. It is also the wait for an open transaction.
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub timeout: Option<Duration>,
     /// Print the existing records with their original gaps, and the partitions merged by time. --pace=10 is
@@ -165,7 +171,7 @@ pub(super) struct OutputArguments {
     #[arg(short = 'Z', long)]
     pub show_null: bool,
     /// Print only records whose key has a match of this regular expression. The filter runs in the
-    /// client: the broker sends all records, and a group commits those that are left out too.
+    /// client, so the broker sends all records. In a group it needs --discard-filtered.
     #[arg(long, value_name = "REGEX")]
     pub key_filter: Option<Regex>,
     /// The same for the value.
@@ -183,17 +189,22 @@ pub(super) struct MembershipArguments {
     #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
     pub group: Option<String>,
     /// Read as a worker of this share group: each record goes to one worker, and is accepted once it is
-    /// printed. --from-beginning applies if the group is new.
+    /// printed, and read from a pipe. --from-beginning applies if the group is new. The group's
+    /// share.isolation.level decides whether it delivers aborted records.
     #[arg(long, value_name = "GROUP", conflicts_with_all = [
         "group", "group_protocol", "partitions", "offset", "from_timestamp", "tail", "until", "raw",
         "latest_per_key", "isolation_level", "rack",
     ])]
     pub share_group: Option<String>,
+    /// Commit or accept the records that a filter leaves out too, so that no member of the group gets them.
+    #[arg(long)]
+    pub discard_filtered: bool,
     /// classic, the default, or consumer: the broker assigns the partitions (KIP-848).
     #[arg(long, value_name = "PROTOCOL", value_parser = protocol_named)]
     pub group_protocol: Option<GroupProtocol>,
     /// Static membership (group.instance.id): the member gets its partitions back without a rebalance if
-    /// it returns within its session timeout.
+    /// it returns within its session timeout. In the consumer protocol, the id of a killed member is free
+    /// only after that timeout.
     #[arg(long, value_name = "ID", requires = "group")]
     pub instance_id: Option<String>,
     /// Partition assignment strategy; all members need one in common. Repeat it for several, in order of

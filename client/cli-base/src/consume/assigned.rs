@@ -1,14 +1,16 @@
 //! Reading without a group: every partition from its start to its end, if it has one.
 //!
 //! A partition ends in front of an offset, or where its [`TimeRange`] is over. A time that has passed also
-//! ends it at the high-water mark: no record has to come for that. Where nothing ends, topics that come
-//! to match and partitions that are added are read from their beginning.
+//! ends it at the high-water mark: no record has to come for that. Without an end, or until a time that is
+//! still to come, topics that come to match and partitions that are added are read from their beginning.
+//!
+//! A partition also ends at an open transaction that outlasts the wait for it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use highwater_client::calls::OffsetSpec;
-use highwater_client::consumer::{Fetched, Start};
+use highwater_client::consumer::{Fetched, ResetCause, Start};
 use highwater_client::driver::on_tokio::{Client, ConsumerHandle};
 use highwater_client::group::TopicPartition;
 use highwater_client::{ClientError, Isolation};
@@ -20,6 +22,7 @@ use crate::CommandError;
 use crate::interrupt::LOOK_EVERY;
 use crate::names::Names;
 use crate::offsets::{all_offsets, chosen_partitions, last_stable_offset, offsets_of};
+use crate::open_transactions::{self, Withheld};
 use crate::output::warn;
 use crate::position::Position;
 use crate::settings::Settings;
@@ -44,6 +47,13 @@ pub(super) struct Assigned<'a> {
     progress: BTreeMap<TopicPartition, TimeRange>,
     is_end_time_over: bool,
     is_bounded: bool,
+    /// Whether topics and partitions that are created from now on belong to the range.
+    discovers: bool,
+    /// With --exit-at-end, until the consumer has first reached the end of every partition.
+    seeks_end: bool,
+    /// The rest of each partition that has ended at an open transaction.
+    withheld: Vec<Withheld>,
+    has_explained_wait: bool,
     discover_at_ns: u64,
 }
 
@@ -54,28 +64,38 @@ impl<'a> Assigned<'a> {
         settings: Settings,
         (from, to): (Position, Option<Position>),
     ) -> Result<Assigned<'a>, CommandError> {
+        let wait = arguments.range.timeout.unwrap_or(open_transactions::WAIT);
+        // A tail that is followed gets the records of an open transaction later.
+        let tail_wait_ms = to.map_or(0, |_| wait.as_millis() as u64);
+        let times = TimeRange::between(Some(from), to, client.now().wall_ms);
+        let ends_later = times
+            .as_ref()
+            .is_some_and(|it| it.times_ms.end > client.now().wall_ms);
         let mut assigned = Assigned {
             client,
             tails: Tails {
                 settings: settings.consumer.clone(),
                 timeout: arguments.range.timeout,
+                waits_until_ns: client.now().plus_ms(tail_wait_ms),
+                withheld: Vec::new(),
             },
             consumer: ConsumerHandle::idle(client, settings.consumer),
             arguments,
             names: Names::parse(&arguments.topics, arguments.syntax)?,
             reading: BTreeMap::new(),
             ended: BTreeMap::new(),
-            times: TimeRange::between(Some(from), to, client.now().wall_ms),
+            times,
             progress: BTreeMap::new(),
             is_end_time_over: false,
-            is_bounded: to.is_some(),
+            is_bounded: to.is_some() || arguments.range.exit_at_end,
+            discovers: (to.is_none() || ends_later) && !arguments.range.exit_at_end,
+            seeks_end: arguments.range.exit_at_end,
+            withheld: Vec::new(),
+            has_explained_wait: false,
             discover_at_ns: client.now().plus_ms(DISCOVER_EVERY_MS),
         };
         for topic in assigned.names.topics(client).await? {
             assigned.assign(&topic, from, to).await?;
-            if arguments.output.raw {
-                assigned.report_open_transactions(&topic).await?;
-            }
         }
         Ok(assigned)
     }
@@ -89,7 +109,10 @@ impl<'a> Assigned<'a> {
     ) -> Result<(), ClientError> {
         let client = self.client;
         let mut partitions = chosen_partitions(client, topic, &self.arguments.partitions).await?;
-        partitions.retain(|it| !self.reading.contains_key(&TopicPartition::new(topic, *it)));
+        partitions.retain(|partition| {
+            let at = TopicPartition::new(topic, *partition);
+            !self.reading.contains_key(&at) && !self.ended.contains_key(&at)
+        });
         let mut tail_ends = None;
         let starts: Vec<Start> = match from {
             Position::Tail(count) => {
@@ -110,7 +133,10 @@ impl<'a> Assigned<'a> {
         };
         let ends = match to {
             // Records that have come since the tail was counted are not part of it.
-            Some(Position::Last(0)) if tail_ends.is_some() => tail_ends,
+            Some(Position::Last(0)) if tail_ends.is_some() => {
+                self.withheld.append(&mut self.tails.withheld);
+                tail_ends
+            }
             Some(to) => offsets_of(client, topic, &partitions, to).await?,
             None => None,
         };
@@ -123,38 +149,22 @@ impl<'a> Assigned<'a> {
         Ok(())
     }
 
-    /// Warns of each open transaction that delays or shortens a copy.
-    async fn report_open_transactions(&self, topic: &str) -> Result<(), ClientError> {
-        let effect = if self.arguments.range.exit_at_end {
-            "stops there unless it ends meanwhile"
-        } else {
-            "waits until it ends"
-        };
-        let high_watermarks = self.client.list_offsets(topic, OffsetSpec::End).await?;
-        for (at, end) in self.reading.iter().filter(|(at, _)| at.topic == topic) {
-            let Some(Ok(Some(high_watermark))) = high_watermarks.get(&at.partition) else {
-                continue;
-            };
-            if let Some(stable) = last_stable_offset(self.client, at).await?
-                && stable < end.unwrap_or(i64::MAX).min(*high_watermark)
+    async fn discover(&mut self) -> Result<(), CommandError> {
+        let topics = self.names.matching_topics(self.client).await?;
+        self.client.refresh(Some(topics.clone())).await?;
+        for topic in topics {
+            // A topic that is gone, or lacks a wanted partition, must not hide the others.
+            if self
+                .client
+                .with_metadata(|it| it.partition_count(&topic).is_ok())
             {
-                warn(&format!(
-                    "{at} has an open transaction at offset {stable}, and the copy {effect}; see \
-                     `highwater transaction list --topic {topic}`"
-                ));
+                let _ = self.assign(&topic, Position::AfterFirst(0), None).await;
             }
         }
         Ok(())
     }
 
-    async fn discover(&mut self) -> Result<(), CommandError> {
-        for topic in self.names.topics(self.client).await? {
-            self.assign(&topic, Position::AfterFirst(0), None).await?;
-        }
-        Ok(())
-    }
-
-    /// Once the time of the end has passed, what the partitions have is all that can count.
+    /// Lets no partition end after the records that it has now.
     async fn end_at_high_water_marks(&mut self) -> Result<(), ClientError> {
         let mut open: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for at in self.reading.keys() {
@@ -163,8 +173,9 @@ impl<'a> Assigned<'a> {
         for (topic, partitions) in open {
             let ends = all_offsets(self.client, &topic, &partitions, OffsetSpec::End).await?;
             for (partition, end) in partitions.into_iter().zip(ends) {
-                self.reading
-                    .insert(TopicPartition::new(&topic, partition), Some(end));
+                let at = TopicPartition::new(&topic, partition);
+                let earlier = self.reading[&at].unwrap_or(i64::MAX);
+                self.reading.insert(at, Some(end.min(earlier)));
             }
         }
         Ok(())
@@ -207,6 +218,36 @@ impl<'a> Assigned<'a> {
         Ok(())
     }
 
+    async fn report_resets(&mut self) -> Result<(), ClientError> {
+        while let Some(reset) = self.consumer.take_reset() {
+            warn(&reset.to_string());
+
+            // A log that has become shorter may never reach its former end again.
+            let at = TopicPartition::new(&reset.topic, reset.partition);
+            if reset.cause != ResetCause::Deleted
+                && let Some(Some(end)) = self.reading.get_mut(&at)
+            {
+                let partitions = [at.partition];
+                let ends =
+                    all_offsets(self.client, &at.topic, &partitions, OffsetSpec::End).await?;
+                *end = ends[0].min(*end);
+            }
+        }
+        Ok(())
+    }
+
+    fn reads_committed(&self) -> bool {
+        self.tails.settings.isolation == Isolation::ReadCommitted
+    }
+
+    fn without_records(&self) -> Polled {
+        if self.reading.is_empty() {
+            Polled::End
+        } else {
+            Polled::Nothing
+        }
+    }
+
     /// Drops the partitions that stand at their end without a record having shown it.
     fn drop_ended(&mut self) {
         let consumer = &self.consumer;
@@ -224,7 +265,7 @@ impl<'a> Assigned<'a> {
 
 impl Reader for Assigned<'_> {
     async fn poll(&mut self) -> Result<Polled, CommandError> {
-        let (now, exit_at_end) = (self.client.now(), self.arguments.range.exit_at_end);
+        let now = self.client.now();
         if !self.is_end_time_over
             && self
                 .times
@@ -232,9 +273,12 @@ impl Reader for Assigned<'_> {
                 .is_some_and(|it| now.wall_ms >= it.times_ms.end)
         {
             self.is_end_time_over = true;
+            if std::mem::take(&mut self.discovers) {
+                self.discover().await?;
+            }
             self.end_at_high_water_marks().await?;
         }
-        if !self.is_bounded && !exit_at_end && now.reached(self.discover_at_ns) {
+        if self.discovers && now.reached(self.discover_at_ns) {
             // A broker that is away is waited for by the consumer, which says so.
             let _ = tokio::time::timeout(DISCOVER_WITHIN, self.discover()).await;
             self.discover_at_ns = self.client.now().plus_ms(DISCOVER_EVERY_MS);
@@ -243,25 +287,70 @@ impl Reader for Assigned<'_> {
             return Ok(Polled::End);
         }
         let next = async {
-            match exit_at_end {
+            match self.seeks_end {
                 true => self.consumer.next_before_end().await,
                 false => self.consumer.next().await.map(Some),
             }
         };
-        let Ok(next) = tokio::time::timeout(LOOK_EVERY, next).await else {
-            if self.is_end_time_over && self.tails.settings.isolation == Isolation::ReadCommitted {
+        let next = tokio::time::timeout(LOOK_EVERY, next).await;
+        self.report_resets().await?;
+        let Ok(next) = next else {
+            if self.is_end_time_over && self.reads_committed() {
                 self.end_at_stable_offsets().await?;
             }
             self.drop_ended();
-            return Ok(match self.reading.is_empty() {
-                true => Polled::End,
-                false => Polled::Nothing,
-            });
+            return Ok(self.without_records());
         };
-        Ok(next?.map_or(Polled::End, |mut fetched| {
-            self.cut(&mut fetched);
-            Polled::Records(fetched)
-        }))
+        match next? {
+            Some(mut fetched) => {
+                self.cut(&mut fetched);
+                Ok(Polled::Records(fetched))
+            }
+            // The consumer has only reached the last stable offsets.
+            None if self.reads_committed() => {
+                self.seeks_end = false;
+                self.end_at_high_water_marks().await?;
+                self.drop_ended();
+                Ok(self.without_records())
+            }
+            None => Ok(Polled::End),
+        }
+    }
+
+    async fn pass_open_transactions(&mut self) -> Result<bool, ClientError> {
+        let has_timeout = self.arguments.range.timeout.is_some();
+        let has_nothing_to_do = self.has_explained_wait && !self.is_bounded;
+        if !self.reads_committed() || !self.consumer.reached_end() || has_nothing_to_do {
+            return Ok(false);
+        }
+
+        let unread = self.reading.iter().filter_map(|(at, end)| {
+            let position = self.consumer.position(&at.topic, at.partition)?;
+            Some((at.clone(), position..end.unwrap_or(i64::MAX)))
+        });
+        let found = open_transactions::withheld(self.client, unread.collect()).await?;
+
+        for withheld in found {
+            let at = &withheld.at;
+            // An end that the log has not reached yet is waited for anyway.
+            if has_timeout || self.reading[at].is_some_and(|end| end <= withheld.high_watermark) {
+                self.consumer.unassign(&at.topic, at.partition);
+                self.reading.remove(at);
+                self.ended.insert(at.clone(), withheld.offsets.start);
+                self.withheld.push(withheld);
+            } else if !std::mem::replace(&mut self.has_explained_wait, true) {
+                warn(&format!(
+                    "{withheld}; its later records come when that ends"
+                ));
+            }
+        }
+        Ok(self.reading.is_empty())
+    }
+
+    async fn report_left_out(&self) -> Result<(), CommandError> {
+        let times_ms = self.times.as_ref().map(|it| it.times_ms.clone());
+        let times_ms = times_ms.unwrap_or(i64::MIN..i64::MAX);
+        open_transactions::require_complete(self.client, &self.withheld, &times_ms).await
     }
 
     fn ends(&self) -> BTreeMap<TopicPartition, i64> {
@@ -274,6 +363,12 @@ impl Reader for Assigned<'_> {
         // Those were read beyond their last record.
         ends.retain(|at, _| !self.progress.get(at).is_some_and(TimeRange::is_past_end));
         ends
+    }
+
+    fn topics(&self) -> Vec<String> {
+        let mut topics = Vec::from_iter(self.reading.keys().map(|at| at.topic.clone()));
+        topics.dedup();
+        topics
     }
 
     fn trouble(&self) -> Option<ClientError> {

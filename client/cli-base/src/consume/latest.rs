@@ -16,8 +16,8 @@ use crate::CommandError;
 const ROWS_MAX: usize = 1024;
 
 pub(super) struct Latest<R> {
-    /// Until it has ended.
-    source: Option<R>,
+    source: R,
+    is_read: bool,
     /// By topic, key and partition.
     rows: BTreeMap<(Rc<str>, Vec<u8>, i32), FetchedRecord>,
 }
@@ -25,7 +25,8 @@ pub(super) struct Latest<R> {
 impl<R: Reader> Latest<R> {
     pub fn of(source: R) -> Latest<R> {
         Latest {
-            source: Some(source),
+            source,
+            is_read: false,
             rows: BTreeMap::new(),
         }
     }
@@ -78,8 +79,8 @@ impl<R: Reader> Latest<R> {
 
 impl<R: Reader> Reader for Latest<R> {
     async fn poll(&mut self) -> Result<Polled, CommandError> {
-        if let Some(source) = &mut self.source {
-            match source.poll().await? {
+        if !self.is_read {
+            match self.source.poll().await? {
                 Polled::Records(fetched) => {
                     let (topic, partition) = (Rc::clone(&fetched.topic), fetched.partition);
                     self.take(fetched);
@@ -92,17 +93,29 @@ impl<R: Reader> Reader for Latest<R> {
                     }));
                 }
                 Polled::Nothing => return Ok(Polled::Nothing),
-                Polled::End => self.source = None,
+                Polled::End => self.is_read = true,
             }
         }
         Ok(self.next_rows().map_or(Polled::End, Polled::Records))
     }
 
+    async fn pass_open_transactions(&mut self) -> Result<bool, ClientError> {
+        self.source.pass_open_transactions().await
+    }
+
+    async fn report_left_out(&self) -> Result<(), CommandError> {
+        self.source.report_left_out().await
+    }
+
+    fn topics(&self) -> Vec<String> {
+        self.source.topics()
+    }
+
     fn trouble(&self) -> Option<ClientError> {
-        self.source.as_ref()?.trouble()
+        self.source.trouble()
     }
 
     fn lag(&self) -> u64 {
-        self.source.as_ref().map_or(0, Reader::lag)
+        self.source.lag()
     }
 }

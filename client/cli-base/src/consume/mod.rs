@@ -9,14 +9,19 @@ mod format;
 pub(crate) mod json;
 mod latest;
 mod member;
+mod output;
 mod paced;
+mod pipe;
 mod printer;
+mod silence;
 mod tail;
+mod unread;
 mod worker;
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write, stderr, stdout};
 
+use highwater_base::mutants::mutant;
 use highwater_client::calls::OffsetSpec;
 use highwater_client::config::Role;
 use highwater_client::consumer::Fetched;
@@ -27,8 +32,9 @@ use highwater_client::{ClientError, Isolation};
 pub use self::arguments::ConsumeArguments;
 use self::assigned::Assigned;
 use self::member::Member;
+use self::pipe::is_reader_gone;
 use self::printer::Printer;
-use crate::CommandError;
+use self::silence::{check_topics, ends_after_wait};
 use crate::interrupt::Interrupt;
 use crate::names::Names;
 use crate::output::{Waiting, counted, grouped, print, warn};
@@ -37,6 +43,7 @@ use crate::progress::Progress;
 use crate::schemas::Schemas;
 use crate::settings::Settings;
 use crate::timeline::{Schedule, Selection, Timeline};
+use crate::{CommandError, open_transactions};
 
 /// How long a broker may wait for records when we only want what is there.
 const WAIT_AT_END_MS: i32 = 20;
@@ -56,11 +63,34 @@ trait Reader {
     async fn poll(&mut self) -> Result<Polled, CommandError>;
 
     /// Only so many of these records are done with.
-    fn give_back(&self, _fetched: &Fetched, _done: usize) {}
+    fn give_back(&mut self, _fetched: &Fetched, _done: usize) {}
+
+    /// Keeps what it has from its group while a write waits. `has_moved` if the output has taken bytes.
+    async fn attend(&mut self, _has_moved: bool) {}
+
+    /// Waits a short time for the output to take the printed records. Returns whether to wait again.
+    async fn awaits_output(&mut self) -> Result<bool, CommandError> {
+        Ok(false)
+    }
+
+    /// Gives up the offsets of a range that open transactions withhold. Returns whether no others are left.
+    async fn pass_open_transactions(&mut self) -> Result<bool, ClientError> {
+        Ok(false)
+    }
+
+    /// At the end: names the offsets that open transactions have withheld, and fails if they were needed.
+    async fn report_left_out(&self) -> Result<(), CommandError> {
+        Ok(())
+    }
 
     /// After [`Polled::End`]: the offset up to which each partition was read, where that is known.
     fn ends(&self) -> BTreeMap<TopicPartition, i64> {
         BTreeMap::new()
+    }
+
+    /// The topics that it has not finished.
+    fn topics(&self) -> Vec<String> {
+        Vec::new()
     }
 
     /// Why no records come, while that lasts.
@@ -82,6 +112,10 @@ pub async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError> {
         ("group.instance.id", &arguments.membership.instance_id),
     ];
     let (mut settings, sources) = arguments.settings.read(Role::Consumer, &flags)?;
+    check_filters(arguments, &settings)?;
+    if arguments.membership.share_group.is_some() {
+        worker::check_settings(&settings, &sources)?;
+    }
     let span = arguments.range.span();
     let from = span.from.unwrap_or(match settings.start {
         OffsetSpec::Beginning => Position::AfterFirst(0),
@@ -90,6 +124,10 @@ pub async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError> {
     let consumer = &mut settings.consumer;
     consumer.rack = arguments.rack.clone().or(consumer.rack.take());
     consumer.keeps_batches = arguments.output.raw;
+    // The library has Kafka's default, which returns records that were never committed.
+    if sources.iter().all(|it| it.get("isolation.level").is_none()) && !mutant("U63") {
+        consumer.isolation = Isolation::ReadCommitted;
+    }
     consumer.isolation = arguments
         .range
         .isolation_level
@@ -109,7 +147,7 @@ pub async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError> {
     let schemas = decodes
         .then(|| Schemas::open(&arguments.schemas, &sources))
         .transpose()?;
-    let printer = Printer::new(&arguments.output, arguments.range.max_records, schemas)?;
+    let mut printer = Printer::new(&arguments.output, arguments.range.max_records, schemas)?;
     let timing = &arguments.range.timing;
     if arguments.range.pace.is_none() && (timing.time_header.is_some() || timing.max_gap.is_some())
     {
@@ -117,14 +155,36 @@ pub async fn run(arguments: &ConsumeArguments) -> Result<(), CommandError> {
             "--time-header and --max-gap need --pace".into(),
         ));
     }
-    read(arguments, settings, printer, from).await
+    read(arguments, settings, &mut printer, from).await
+}
+
+/// A group cannot leave single records to other members: an offset commits all before it, and a job that is
+/// returned loses an attempt. So a filter would take the records that it hides from the application.
+fn check_filters(arguments: &ConsumeArguments, settings: &Settings) -> Result<(), CommandError> {
+    let (output, membership) = (&arguments.output, &arguments.membership);
+    let commits = !settings.group.group.is_empty() && settings.commit_interval_ms.is_some();
+    let group = membership
+        .share_group
+        .as_ref()
+        .or(commits.then_some(&settings.group.group));
+    let has_filter = output.key_filter.is_some() || output.value_filter.is_some();
+
+    match group {
+        Some(group) if has_filter && !membership.discard_filtered && !mutant("U66") => {
+            Err(CommandError::Usage(format!(
+                "no member of group {group} would get the records that the filter leaves out; search \
+                 without the group, or pass --discard-filtered"
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Runs the reader that the arguments choose.
 async fn read(
     arguments: &ConsumeArguments,
     settings: Settings,
-    printer: Printer<'_>,
+    printer: &mut Printer<'_>,
     from: Position,
 ) -> Result<(), CommandError> {
     let span = arguments.range.span();
@@ -169,7 +229,8 @@ async fn read(
         let mut assigned = Assigned::start(&client, arguments, settings, (from, span.to)).await?;
         if arguments.range.latest_per_key {
             let mut table = latest::Latest::of(assigned);
-            return print_records(&client, &mut table, printer.with_keys(), arguments).await;
+            printer.show_keys();
+            return print_records(&client, &mut table, printer, arguments).await;
         }
         return print_records(&client, &mut assigned, printer, arguments).await;
     }
@@ -180,36 +241,15 @@ async fn read(
     }
     let mut member = Member::join(&client, arguments, settings, (from, span.to)).await?;
     let printed = print_records(&client, &mut member, printer, arguments).await;
-    let left = member.leave().await;
+    let left = member.leave(is_reader_gone() && !printer.is_done()).await;
     printed?;
     Ok(left?)
-}
-
-/// Fails unless the silence means that there is nothing to read.
-fn check_timeout(reader: &impl Reader, arguments: &ConsumeArguments) -> Result<(), CommandError> {
-    // With a broker that is away, nobody knows whether nothing is there.
-    reader.trouble().map_or(Ok(()), Err)?;
-
-    let is_cut_short = match arguments.range.span().to {
-        // This end was in the log when the command started. Any other may never come.
-        Some(Position::Last(_)) => true,
-        Some(_) => reader.lag() > 0,
-        None => arguments.range.exit_at_end && reader.lag() > 0,
-    };
-    if is_cut_short {
-        return Err(CommandError::Failed(
-            "--timeout has passed before the end of the range, so the output is incomplete; raise it, \
-             or look for a hanging broker or an open transaction"
-                .to_owned(),
-        ));
-    }
-    Ok(())
 }
 
 async fn print_records(
     client: &Client,
     reader: &mut impl Reader,
-    mut printer: Printer<'_>,
+    printer: &mut Printer<'_>,
     arguments: &ConsumeArguments,
 ) -> Result<(), CommandError> {
     let interrupt = Interrupt::catch()?;
@@ -219,26 +259,34 @@ async fn print_records(
     // On a terminal, no output at all would look like a program that hangs.
     let mut hints = is_watched && stdout().is_terminal() && arguments.range.span().from.is_none();
     let (mut waiting, mut read_at_ns) = (Waiting::default(), client.now().monotonic_ns);
+    let mut checked_at_ns = 0;
     while !printer.is_done() && !interrupt.has_come() {
         match reader.poll().await? {
             Polled::End => {
-                printer.print_ends(&reader.ends())?;
+                // A member loses the partitions of a deleted topic, and then seems to be at the end.
+                check_topics(client, reader, arguments).await?;
+                printer.print_ends(reader).await?;
+                reader.report_left_out().await?;
                 break;
             }
             Polled::Records(fetched) => {
-                let done = printer.print(&fetched);
+                let done = printer.print(&fetched, reader).await;
                 reader.give_back(&fetched, *done.as_ref().unwrap_or(&0));
                 done?;
+                while reader.awaits_output().await? && !interrupt.has_come() {}
                 (read_at_ns, hints) = (client.now().monotonic_ns, false);
                 waiting.report(None);
             }
-            Polled::Nothing if printer.is_reader_gone() => return Ok(()),
+            Polled::Nothing if is_reader_gone() => return Ok(()),
             Polled::Nothing => {
                 let idle_ns = client.now().monotonic_ns - read_at_ns;
-                let timeout = arguments.range.timeout;
-                if timeout.is_some_and(|timeout| u128::from(idle_ns) >= timeout.as_nanos()) {
-                    check_timeout(reader, arguments)?;
-                    break;
+                let waited_ns = client.now().monotonic_ns - read_at_ns.max(checked_at_ns);
+                let wait = arguments.range.timeout.unwrap_or(open_transactions::WAIT);
+                if u128::from(waited_ns) >= wait.as_nanos() {
+                    if ends_after_wait(client, reader, arguments).await? {
+                        break;
+                    }
+                    checked_at_ns = client.now().monotonic_ns;
                 }
                 if idle_ns >= EXPLAIN_AFTER_NS {
                     if std::mem::take(&mut hints) && reader.trouble().is_none() {

@@ -1,21 +1,19 @@
-//! Which of the records that were read are printed, and standard output, which takes them.
+//! Which of the records that were read are printed, and in which shape.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, IsTerminal, Write, stdout};
-use std::os::fd::AsFd;
-use std::os::unix::fs::FileTypeExt;
+use std::io::{self, IsTerminal, stdout};
 
 use highwater_client::FetchedRecord;
 use highwater_client::consumer::Fetched;
 use highwater_client::group::TopicPartition;
 use highwater_schemas::BytesForm;
 use regex::bytes::Regex;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use super::Reader;
 use super::arguments::OutputArguments;
 use super::format::{Format, Showing};
 use super::json::Object;
+use super::output::Output;
 use crate::schemas::{Schemas, as_text};
 use crate::{CommandError, raw};
 
@@ -26,8 +24,7 @@ pub(super) struct Printer<'a> {
     arguments: &'a OutputArguments,
     format: Format,
     showing: Showing,
-    /// Not `Stdout`, which looks for line ends in everything.
-    out: File,
+    out: Output,
     text: Vec<u8>,
     /// With --raw: the offset after the last printed record of each partition.
     raw_ends: BTreeMap<TopicPartition, i64>,
@@ -76,7 +73,7 @@ impl<'a> Printer<'a> {
                 is_terminal,
                 shows_null: arguments.show_null,
             },
-            out: stdout().as_fd().try_clone_to_owned()?.into(),
+            out: Output::standard()?,
             text: Vec::new(),
             raw_ends: BTreeMap::new(),
             printed: 0,
@@ -85,9 +82,8 @@ impl<'a> Printer<'a> {
     }
 
     /// Prints the key and a tab before each value, unless the arguments choose another shape.
-    pub fn with_keys(mut self) -> Self {
+    pub fn show_keys(&mut self) {
         self.format = format_of(self.arguments, Some(b"\t"));
-        self
     }
 
     pub fn is_done(&self) -> bool {
@@ -96,19 +92,7 @@ impl<'a> Printer<'a> {
 
     /// Whether records go elsewhere than to a terminal or a program, which may print as well.
     pub fn prints_to_file(&self) -> bool {
-        let is_file = self
-            .out
-            .metadata()
-            .is_ok_and(|it| !it.file_type().is_fifo());
-        is_file && !self.showing.is_terminal
-    }
-
-    /// Whether the output is a pipe that nobody reads any more. A write would tell, but there may be none
-    /// for hours, and `| head` would not end.
-    pub fn is_reader_gone(&self) -> bool {
-        let mut polled = [PollFd::new(&self.out, PollFlags::empty())];
-        poll(&mut polled, Some(&Timespec::default())).is_ok()
-            && polled[0].revents().contains(PollFlags::ERR)
+        !self.out.has_reader
     }
 
     fn passes(&self, record: &FetchedRecord) -> bool {
@@ -122,9 +106,13 @@ impl<'a> Printer<'a> {
 
     /// Prints what passes the filters. Returns how many of the records are done with: all, unless enough
     /// are printed.
-    pub fn print(&mut self, fetched: &Fetched) -> Result<usize, CommandError> {
+    pub async fn print(
+        &mut self,
+        fetched: &Fetched,
+        reader: &mut impl Reader,
+    ) -> Result<usize, CommandError> {
         if self.schemas.is_some() {
-            return self.print_decoded(fetched);
+            return self.print_decoded(fetched, reader).await;
         }
         let left = usize::try_from(self.printed_max - self.printed).unwrap_or(usize::MAX);
         let (mut chosen, mut done) = (Vec::new(), 0);
@@ -148,13 +136,17 @@ impl<'a> Printer<'a> {
                     .push((fetched, record), count, self.showing, &mut self.text)?;
             }
         }
-        self.out.write_all(&self.text)?;
+        self.out.write(&mut self.text, reader).await?;
         self.printed += chosen.len() as u64;
         Ok(done)
     }
 
     /// It writes as it goes, because JSON can be far larger than the batch.
-    fn print_decoded(&mut self, fetched: &Fetched) -> Result<usize, CommandError> {
+    async fn print_decoded(
+        &mut self,
+        fetched: &Fetched,
+        reader: &mut impl Reader,
+    ) -> Result<usize, CommandError> {
         let mut done = 0;
         self.text.clear();
         while !self.is_done()
@@ -185,24 +177,24 @@ impl<'a> Printer<'a> {
                 .push_printable(&mut self.text)?;
             }
             if self.text.len() > WRITE_BYTES {
-                self.out.write_all(self.text.drain(..).as_slice())?;
+                self.out.write(&mut self.text, reader).await?;
             }
         }
-        self.out.write_all(&self.text)?;
+        self.out.write(&mut self.text, reader).await?;
         Ok(done)
     }
 
     /// With --raw, prints the end offsets that do not follow from the printed batches.
-    pub fn print_ends(&mut self, ends: &BTreeMap<TopicPartition, i64>) -> io::Result<()> {
+    pub async fn print_ends(&mut self, reader: &mut impl Reader) -> io::Result<()> {
         if !self.arguments.raw {
             return Ok(());
         }
         self.text.clear();
-        for (at, end) in ends {
+        for (at, end) in &reader.ends() {
             if *end > self.raw_ends.get(at).copied().unwrap_or(0) {
                 raw::push_end(at.partition, *end, &mut self.text);
             }
         }
-        self.out.write_all(&self.text)
+        self.out.write(&mut self.text, reader).await
     }
 }

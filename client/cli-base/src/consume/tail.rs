@@ -15,7 +15,9 @@ use highwater_client::group::TopicPartition;
 use highwater_client::{ClientError, Isolation};
 
 use super::{EXPLAIN_AFTER_NS, WAIT_AT_END_MS};
-use crate::offsets::{last_stable_offset, offset_ranges};
+use crate::interrupt::LOOK_EVERY;
+use crate::offsets::offset_ranges;
+use crate::open_transactions::{Withheld, known_stable_offset};
 use crate::output::Waiting;
 
 /// Each window is this many times as wide as the one before.
@@ -91,12 +93,16 @@ pub(super) struct Tails {
     pub settings: ConsumerSettings,
     /// How long to wait for a broker that is down; `None` waits until it returns.
     pub timeout: Option<Duration>,
+    /// Until then a tail waits for the transactions that are open at its end.
+    pub waits_until_ns: u64,
+    /// The offsets after the tails that open transactions have withheld.
+    pub withheld: Vec<Withheld>,
 }
 
 impl Tails {
     /// The offsets that hold the last `count` records of each partition, in the order of `partitions`.
     pub async fn find(
-        &self,
+        &mut self,
         client: &Client,
         topic: &str,
         partitions: &[i32],
@@ -107,8 +113,7 @@ impl Tails {
         for (partition, mut log) in partitions.iter().copied().zip(logs) {
             if self.settings.isolation == Isolation::ReadCommitted {
                 let at = TopicPartition::new(topic, partition);
-                let stable = last_stable_offset(client, &at).await?;
-                log.end = stable.map_or(log.end, |it| it.max(log.start).min(log.end));
+                log.end = self.stable_end(client, at, &log).await?;
             }
             let search = Search::new(&log, count);
             if !search.needs_whole_log() {
@@ -121,6 +126,31 @@ impl Tails {
             tail.start = starts.get(partition).copied().unwrap_or(tail.start);
         }
         Ok(tails)
+    }
+
+    /// The end of the committed part of `log`. The records are counted from there, so it must be final.
+    async fn stable_end(
+        &mut self,
+        client: &Client,
+        at: TopicPartition,
+        log: &Range<i64>,
+    ) -> Result<i64, ClientError> {
+        let mut stable = known_stable_offset(client, &at).await?;
+        while stable < log.end && !client.now().reached(self.waits_until_ns) {
+            tokio::time::sleep(LOOK_EVERY).await;
+            stable = known_stable_offset(client, &at).await?;
+        }
+
+        let end = stable.max(log.start).min(log.end);
+        if end < log.end {
+            self.withheld.push(Withheld {
+                at,
+                stable,
+                offsets: end..log.end,
+                high_watermark: log.end,
+            });
+        }
+        Ok(end)
     }
 
     /// Runs the searches side by side, and returns the first offset of each tail.
@@ -174,6 +204,9 @@ impl Tails {
                 .is_some_and(|it| u128::from(idle_ns) >= it.as_nanos())
             {
                 consumer.trouble().map_or(Ok(()), Err)?;
+            }
+            if let Some(ClientError::UnknownTopic { topic }) = consumer.trouble() {
+                client.require_topics(&[topic]).await?;
             }
             waiting.report(consumer.trouble().filter(|_| idle_ns >= EXPLAIN_AFTER_NS));
         }

@@ -33,8 +33,8 @@ pub struct ProduceArguments {
     /// Name of the topic; it has to exist.
     #[arg(required_unless_present = "properties", value_name = "TOPIC")]
     pub(super) topic: Option<String>,
-    /// Files to read instead of standard input. Each is one record, unless a delimiter or --lines is
-    /// given.
+    /// Files to read instead of standard input. Each is one record, unless a delimiter, --lines, --json
+    /// or --value-schema is given.
     #[arg(value_name = "FILE")]
     pub(super) files: Vec<PathBuf>,
     #[command(flatten)]

@@ -89,17 +89,15 @@ impl<'a> Sender<'a> {
 
     fn division(&self) -> Division<'a> {
         let input = &self.arguments.input;
-        let are_files_whole = !self.arguments.files.is_empty() && !input.lines && !input.json;
+        let has_json_values = self.has_only_json() && self.arguments.record.key_separator.is_none();
+        let is_json = input.json || self.arguments.schemas.name_a_value_schema();
+        let are_files_whole = !self.arguments.files.is_empty() && !input.lines && !is_json;
         match &input.delimiter {
             Some(delimiter) => Division::Delimiter(&delimiter.0),
             None if input.null => Division::Delimiter(b"\0"),
             None if input.raw => Division::Batches,
             None if input.whole || are_files_whole => Division::Whole,
-            None if input.json
-                || (self.has_only_json() && self.arguments.record.key_separator.is_none()) =>
-            {
-                Division::Objects
-            }
+            None if input.json || has_json_values => Division::Objects,
             None => Division::Delimiter(b"\n"),
         }
     }

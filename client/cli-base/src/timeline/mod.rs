@@ -36,6 +36,9 @@ const FETCHED_BYTES: usize = 32 << 20;
 const CHUNK_BYTES_MIN: usize = 16 << 10;
 const CHUNK_BYTES_MAX: usize = 256 << 10;
 
+/// The partition of a file's record that names none. The producer chooses one, by the key if there is one.
+pub const ANY_PARTITION: i32 = -1;
+
 /// A record, and when it is due.
 #[derive(Debug)]
 pub struct Timed {
@@ -238,7 +241,7 @@ impl Timeline {
         topics.extend(
             self.lanes
                 .iter()
-                .map(|lane| (lane.topic.to_string(), lane.partition + 1)),
+                .map(|lane| (lane.topic.to_string(), lane.partition.max(0) + 1)),
         );
         topics
     }

@@ -14,7 +14,7 @@ use highwater_client::calls::BatchReader;
 use highwater_wire::records::RecordBatchBuilder;
 use rustix::fs::{Mode, OFlags};
 
-use super::{CHUNK_BYTES_MIN, Lane};
+use super::{ANY_PARTITION, CHUNK_BYTES_MIN, Lane};
 use crate::moment::Moment;
 use crate::produce::json_stream::{JsonStream, Part};
 use crate::{CommandError, raw, record_json};
@@ -51,15 +51,17 @@ impl Chains {
         &mut self,
         spool: &mut Spool,
         topic: String,
-        partition: i32,
+        partition: Option<i32>,
         record: &FetchedRecord,
     ) -> Result<(), String> {
+        let lane = (topic, partition.unwrap_or(ANY_PARTITION));
+        let partition = partition.unwrap_or(0);
         if self.0.len() > PARTITIONS_MAX || partition as usize >= PARTITIONS_MAX {
             return Err(format!(
                 "partition is {partition}; allowed are {PARTITIONS_MAX} partitions, numbered from 0"
             ));
         }
-        let chain = self.0.entry((topic, partition)).or_default();
+        let chain = self.0.entry(lane).or_default();
         let headers = Vec::from_iter(
             record
                 .headers
@@ -94,7 +96,7 @@ impl Chains {
             value: it.value,
             headers: it.headers,
         };
-        self.add(spool, it.topic, it.partition.unwrap_or(0), &record)
+        self.add(spool, it.topic, it.partition, &record)
     }
 
     /// Takes the complete frames out of `bytes`.
@@ -106,7 +108,7 @@ impl Chains {
                 && let Some(batch) = BatchReader::from(bytes.to_vec()).read()?
             {
                 batch.records().try_for_each(|it| {
-                    self.add(spool, String::new(), frame.partition, &it.into())
+                    self.add(spool, String::new(), Some(frame.partition), &it.into())
                 })?;
             }
         }

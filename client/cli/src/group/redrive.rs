@@ -9,6 +9,7 @@ mod progress;
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use highwater_cli_base::open_transactions::{Withheld, withheld};
 use highwater_client::calls::{
     DescribeGroupConfigs, FetchShareOffsets, OffsetFetch, OffsetSpec, Target,
 };
@@ -18,7 +19,7 @@ use highwater_client::driver::on_tokio::{Client, ConsumerHandle, ProducerHandle}
 use highwater_client::group::TopicPartition;
 use highwater_client::producer::ProducerSettings;
 use highwater_client::record::FetchedRecord;
-use highwater_client::{ClientError, Codec, ErrorCode, RecordToSend};
+use highwater_client::{ClientError, Codec, ErrorCode, Isolation, RecordToSend};
 use serde_json::json;
 
 use self::progress::Progress;
@@ -314,6 +315,7 @@ impl Redrive {
         let mut settings = ConsumerSettings::default();
         settings.out_of_range = Some(OffsetSpec::Beginning);
         settings.max_wait_ms = 0;
+        settings.isolation = Isolation::ReadCommitted;
         let start = Start::Offset(progress.first());
         let consumer =
             ConsumerHandle::start(&self.client, settings, &at.topic, &[at.partition], start)
@@ -338,9 +340,14 @@ impl Redrive {
                 self.send(at, step, &mut progress).await?;
             }
             if is_last {
-                break;
+                return Ok(());
             }
         }
+
+        // The next run gets the letters that wait behind an open transaction.
+        let position = consumer.position(&at.topic, at.partition).unwrap_or(end);
+        let found = withheld(&self.client, [(at.clone(), position..end)].into()).await?;
+        found.iter().for_each(Withheld::warn);
         Ok(())
     }
 }

@@ -1,10 +1,13 @@
 //! Makes the library accept the schemas that registries and other serializers accept.
 
+use std::io;
+
 use apache_avro::AvroResult;
 use apache_avro::validator::{
     self, EnumSymbolNameValidator, RecordFieldNameValidator, SchemaNameValidator,
     SchemaNamespaceValidator,
 };
+use json_strip_comments::StripComments;
 use serde_json::Value;
 
 use crate::reason;
@@ -49,10 +52,13 @@ pub(super) fn accept_any_name() {
     let _ = validator::set_record_field_name_validator(Box::new(AnyName));
 }
 
-/// Parses the text of a schema for the library.
+/// Parses the text of a schema for the library. It may have comments, as for Java's parser.
 pub(super) fn document(text: &str) -> Result<Value, String> {
-    let mut schema = serde_json::from_str(text).map_err(reason)?;
-    adapt(&mut schema, text)?;
+    let text = io::read_to_string(StripComments::new(text.as_bytes()))
+        .map_err(|_| "it has a stray slash, or a comment or a string without an end")?;
+
+    let mut schema = serde_json::from_str(&text).map_err(reason)?;
+    adapt(&mut schema, &text)?;
     Ok(schema)
 }
 
