@@ -6,7 +6,7 @@ mod faults;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use highwater_base::disk::DiskRequest;
+use highwater_base::disk::{DiskOperation, DiskRequest};
 use highwater_base::prng::Prng;
 use highwater_base::{CoreId, Now};
 use highwater_port::{
@@ -78,6 +78,8 @@ struct Machine<S: Service> {
     clock: Clock,
     /// Its disk ends no request before this moment.
     disk_stalls_until_ns: u64,
+    /// What its drive adds to each request that changes anything, in all its processes.
+    write_delay_ns: u64,
     process: Option<Process<S>>,
     /// Its process does nothing before this moment.
     stands_still_until_ns: u64,
@@ -153,6 +155,7 @@ impl<S: Service> Machines<S> {
             disk: SimDisk::default(),
             clock: Clock::default(),
             disk_stalls_until_ns: 0,
+            write_delay_ns: 0,
             process: None,
             stands_still_until_ns: 0,
             work_ns: 0,
@@ -504,10 +507,12 @@ impl<S: Service> Machines<S> {
         for request in requests {
             let machine = &mut self.machines[place.machine];
             let process = machine.process.as_mut().expect("one of its cores runs");
+            let is_read = matches!(request.operation, DiskOperation::Read { .. });
+            let delay_ns = if is_read { 0 } else { machine.write_delay_ns };
             let (disk, request) = (&mut machine.disk, (place.core, request));
             let issued = process.queue.issue(disk, &mut self.prng, self.now, request);
             if let Some((number, took_ns)) = issued {
-                let at_ns = ends_ns.max(machine.disk_stalls_until_ns) + took_ns;
+                let at_ns = ends_ns.max(machine.disk_stalls_until_ns) + took_ns + delay_ns;
                 self.push(at_ns, place.machine, Event::Disk(number));
             }
         }

@@ -158,5 +158,6 @@ counts! {
         failed_racks: "failed racks",
         healed_nodes: "healed nodes",
         long_maintenances: "long maintenances",
+        slow_failovers: "failovers on slow drives",
     }
 }

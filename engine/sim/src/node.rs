@@ -134,6 +134,10 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
     let sets = sets.iter().map(|it| (it.0.to_owned(), it.1.to_owned()));
     let mut config =
         NodeConfig::load(None, [], &sets.collect::<Vec<_>>()).expect("the settings are valid");
+    if shape.secures_peers {
+        // TLS is the reactor's work, so no certificate is needed here.
+        config.peer_tls = "require".to_owned();
+    }
     if let Some(racks) = &shape.racks {
         config.healing_delay_ms = racks.healing_delay_ms;
     }

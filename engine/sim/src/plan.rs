@@ -40,6 +40,8 @@ pub enum Profile {
     Racks,
     /// A queue with slow and frozen workers, large and poison jobs, added partitions and deletions.
     Queues,
+    /// Drives take 100 ms and more for each write during the whole run, and a node stays down for a while.
+    SlowDrives,
 }
 
 /// Faults, situations and clients that a run can do without.

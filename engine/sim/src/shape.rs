@@ -259,6 +259,8 @@ pub struct Shape {
     pub racks: Option<Racks>,
     /// The cluster is so large that only its metadata is checked. See `world/scale`.
     pub is_large: bool,
+    /// The nodes count their links as secured, which enforcing ACLs takes.
+    pub secures_peers: bool,
 }
 
 pub fn rack_name(number: usize) -> String {
@@ -315,6 +317,9 @@ impl Shape {
         }
         if plan.profile == Profile::Archive {
             return shape.for_archive(prng);
+        }
+        if plan.profile == Profile::SlowDrives {
+            return shape.for_slow_drives();
         }
         let mut profile = plan.profile;
         if profile == Profile::Tiering {
@@ -458,6 +463,7 @@ impl Shape {
             tiered: None,
             racks: None,
             is_large: false,
+            secures_peers: false,
         }
     }
 
@@ -504,6 +510,7 @@ fn draw_nodes(profile: Profile, prng: &mut Prng) -> usize {
         Profile::Reconfiguration => pick(prng, &[3, 3, 3, 3, 3, 5]),
         Profile::Endurance => pick(prng, &[1, 1, 3, 3, 4]),
         Profile::Archive => pick(prng, &[1, 1, 3]),
+        Profile::SlowDrives => pick(prng, &[3, 3, 3, 5]),
         Profile::Formation => pick(prng, &[3, 3, 4, 4, 5]),
         Profile::Racks => pick(prng, &[4, 4, 5, 5, 6, 7]),
         _ => pick(prng, &[1, 1, 3, 3, 3, 3, 3, 3, 3, 5]),
@@ -561,6 +568,7 @@ fn draw_situation(profile: Profile, prng: &mut Prng) -> Option<Situation> {
         | Profile::Endurance
         | Profile::Mirrors
         | Profile::Archive
+        | Profile::SlowDrives
         | Profile::Racks => {
             return None;
         }

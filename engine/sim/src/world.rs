@@ -11,6 +11,7 @@
 //! | `transactions` | disturbed calls, and the state of transactions against a replay of the logs |
 //! | `formation` | nodes with seeds: founding, joining, replacement, and the balance in the end |
 //! | `racks` | failed racks, and nodes that are lost, healed and back |
+//! | `slow_drives` | drives that stay slow, and elections on them |
 //! | `scale` | a large cluster, and what its controller does |
 //! | `generations` | checks of a compacted topic's files |
 //! | `endurance` | runs whose load never stops, with their own clients and checks |
@@ -36,6 +37,7 @@ pub mod scale;
 #[cfg(test)]
 mod scenarios;
 mod situations;
+mod slow_drives;
 mod tiering;
 mod transactions;
 
@@ -160,6 +162,9 @@ fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
         let totals = world.endure(endurance, &mut prng);
         return world.report(totals);
     }
+    if plan.profile == Profile::SlowDrives {
+        world.slow_down_drives(&mut prng);
+    }
     world.invite(&mut prng);
     world.hold_back_last_node();
     (0..world.shape.nodes).for_each(|node| world.start_or_lose_power(node));
@@ -181,6 +186,9 @@ fn run_shaped(plan: &Plan, shape: Shape, mut prng: Prng) -> Report {
     }
     if world.shape.racks.is_some() && plan.has(Kind::Situation) {
         world.play_with_racks(&mut detail);
+    }
+    if plan.profile == Profile::SlowDrives && plan.has(Kind::Situation) {
+        world.outlive_a_node(&mut detail);
     }
     world.fail_for(faults_ms / 2);
     world.tiers.copy = Some(world.scene.borrow().bucket.clone());

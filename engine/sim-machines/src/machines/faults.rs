@@ -73,6 +73,11 @@ impl<S: Service> Machines<S> {
         }
     }
 
+    /// From now on each request of a machine's disk, other than a read, takes so much longer.
+    pub fn set_write_delay_ns(&mut self, machine: usize, ns: u64) {
+        self.machines[machine].write_delay_ns = ns;
+    }
+
     /// The next write of the running process ends with an I/O error, after which the process may exit.
     pub fn fail_next_write(&mut self, machine: usize) {
         if let Some(process) = &mut self.machines[machine].process {

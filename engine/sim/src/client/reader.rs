@@ -41,7 +41,7 @@ impl Reader {
         let mut settings = ConsumerSettings::default();
         settings.out_of_range = Some(OffsetSpec::Beginning);
         Reader {
-            version: some_version(prng, FETCH_VERSION_MIN, FETCH_VERSION_MAX),
+            version: some_version(prng, FETCH_VERSION_MIN, FETCH_VERSION_MAX + 1),
             expects_errors: false,
             consumer: Consumer::new(settings),
             waiting: BTreeMap::new(),
@@ -65,9 +65,10 @@ impl Reader {
                 }
                 ConsumerRequest::Fetch { request, broker } => {
                     let mut body = Vec::new();
-                    let encoded = self.consumer.encode_fetch(request, self.version, &mut body);
+                    let version = self.version.min(self.consumer.fetch_version_max(request));
+                    let encoded = self.consumer.encode_fetch(request, version, &mut body);
                     encoded.expect("it fits");
-                    let tag = line.send(scene.now, broker, ApiKey::Fetch, self.version, &body);
+                    let tag = line.send(scene.now, broker, ApiKey::Fetch, version, &body);
                     (tag, Waiting::Fetch(request))
                 }
             };
@@ -162,6 +163,7 @@ impl Role for Follower {
     }
 
     fn is_done(&self) -> bool {
-        self.is_assigned && self.reader.consumer.reached_end()
+        let consumer = &self.reader.consumer;
+        self.is_assigned && (consumer.reached_end() || consumer.failure_before_end().is_some())
     }
 }

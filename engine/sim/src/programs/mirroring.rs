@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use highwater_base::gap::gap_marker;
 use highwater_base::prng::Prng;
 use highwater_client::calls::{
     CommittedOffset, CreateTopic, DeleteTopic, OffsetCommit, OffsetFetch, OffsetSpec, ProduceBatch,
@@ -27,7 +28,7 @@ use highwater_mirror::copier::Host;
 use highwater_mirror::promotion::{Attempt, Promotion};
 use highwater_mirror::release::{Switch, fail_over};
 use highwater_mirror::status::Summary;
-use highwater_mirror::{MirrorError, Sites, Team, change, copier, describe, gap_marker, status};
+use highwater_mirror::{MirrorError, Sites, Team, change, copier, describe, status};
 use highwater_sim_machines::network::Network;
 use highwater_wire::records::RecordBatchBuilder;
 

@@ -62,6 +62,7 @@ impl World {
             | Profile::Mirrors
             | Profile::Archive
             | Profile::Racks
+            | Profile::SlowDrives
             | Profile::Formation => 0,
             Profile::Disks | Profile::Endurance => 1,
             Profile::Clocks => 2,

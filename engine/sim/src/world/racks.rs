@@ -110,7 +110,7 @@ impl World {
         }
     }
 
-    fn let_die(&mut self, node: usize, detail: &mut Prng) {
+    pub(super) fn let_die(&mut self, node: usize, detail: &mut Prng) {
         self.dead.insert(node);
         self.disturb(FAILOVER_MS * MS);
         match detail.chance(1, 2) {
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    fn settle_progress(&mut self) {
+    pub(super) fn settle_progress(&mut self) {
         let before = self.acknowledged();
         self.settle("more records are acknowledged", |it| {
             it.acknowledged() > before

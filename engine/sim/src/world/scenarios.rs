@@ -13,6 +13,7 @@ use crate::programs::{self, mover};
 use crate::shape::Situation;
 
 mod availability;
+mod everyday;
 mod replicas;
 
 const SEEDS: std::ops::Range<u64> = 1..7;
@@ -20,6 +21,10 @@ const SECOND: u64 = 1_000 * MS;
 
 /// Three replicas of each partition, and a producer of so many rounds that has had its first response.
 fn at_work(seed: u64, rounds: u64, datagrams: Datagrams) -> World {
+    at_work_with(seed, rounds, |shape| shape.datagrams = datagrams)
+}
+
+fn at_work_with(seed: u64, rounds: u64, adjust: impl FnOnce(&mut Shape)) -> World {
     let plan = Plan {
         profile: Profile::Disks,
         nodes: Some(3),
@@ -27,12 +32,13 @@ fn at_work(seed: u64, rounds: u64, datagrams: Datagrams) -> World {
         ..Plan::of(seed)
     };
     let mut prng = Prng::new(seed);
-    let shape = Shape {
-        datagrams,
+    let mut shape = Shape {
+        datagrams: Datagrams::Arrive,
         pace_ms: 20,
         disk_fate: DiskFate::Intact,
         ..Shape::draw(&plan, &mut prng)
     };
+    adjust(&mut shape);
     let mut world = World::new(&plan, shape, &mut prng);
     world.add_program("creator", programs::create_topic);
     world.add_program("producer", |it| programs::produce(it, rounds, prng));
