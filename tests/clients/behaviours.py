@@ -16,6 +16,8 @@ CLIENTS = (
     "sarama-1.45",
     "kafka-go",
     "kafkajs",
+    # Our own, through its async API.
+    "highwater",
 )
 # kcat sends no admin requests; it joins groups (-G).
 ADMIN = tuple(client for client in CLIENTS if client != "kcat")
@@ -92,6 +94,7 @@ LIMITS |= {
     ("aiokafka", "list-offsets"): "its consumer asks for no newest timestamp (consumer/fetcher.py)",
     ("aiokafka", "group-cooperative"): "no cooperative assignor (coordinator/assignors)",
     ("aiokafka", "delete-group"): "no DeleteGroups (admin/client.py)",
+    ("highwater", "regex-subscription"): "`subscribe` takes only names of topics",
 }
 
 # What no group shows whose coordinator and members lose their connections.
@@ -122,7 +125,7 @@ QUICK = (
 NAMES = tuple(name for name, _, _ in BEHAVIOURS)
 
 # What the setup `consumer` runs: the clients with KIP-848, and the behaviours of groups.
-CONSUMER_PROTOCOL = ("confluent", "rdkafka", "java", "franz-go")
+CONSUMER_PROTOCOL = ("confluent", "rdkafka", "java", "franz-go", "highwater")
 OF_GROUPS = NAMES[NAMES.index("group-two-rebalances"):]
 
 

@@ -152,7 +152,7 @@ def rdkafka():
         apt_install("libssl-dev", "pkg-config")
     project = HERE / "rdkafka"
     sources = [project / "Cargo.toml", project / "Cargo.lock"]
-    sources += sorted((project / "src").rglob("*.rs"))
+    sources += sorted([*(project / "src").rglob("*.rs"), *(HERE / "rust").glob("*.rs")])
 
     def build():
         say("cargo build rdkafka, with librdkafka in C (minutes, once)")

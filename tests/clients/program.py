@@ -22,7 +22,7 @@ from pathlib import Path
 
 import pytest
 
-from clients import install
+from clients import built, install
 from clients.checks import LARGE_RECORD_BYTES
 from kit.packages import CACHE
 from kit.server import Output
@@ -42,6 +42,7 @@ CANNOT_START = 1
 NEEDS = {
     "kcat": (needs.KCAT,),
     "java": needs.JAVA,
+    "highwater": (needs.QUICK_BUILD,),
     "rdkafka": (
         needs.CXX, needs.Package("pkg-config", "pkg-config"),
         needs.Package("/usr/include/openssl/ssl.h", "libssl-dev"),
@@ -63,6 +64,8 @@ def command_of(client: str) -> list[str | Path]:
         return [CACHE / "go" / client]
     if client == "rdkafka":
         return [CACHE / "rdkafka-target" / "release" / "rdkafka"]
+    if client == "highwater":
+        return [built.program("behaviours")]
     if client == "kafkajs":
         path = f"NODE_PATH={install.NODE_MODULES}"
         return ["env", path, "node", install.HERE / "kafkajs" / "main.js"]

@@ -1,4 +1,4 @@
-"""Every stock client shows every behaviour, as `test_client[SETUP-CLIENT-BEHAVIOUR]`.
+"""Each stock client and ours show every behaviour, as `test_client[SETUP-CLIENT-BEHAVIOUR]`.
 
 The behaviours of one setup and client share their nodes and one run of the client's program.
 
@@ -20,7 +20,7 @@ from kit.cluster import Cluster
 from kit.secure_clients import METHODS, ClientCluster
 from suite import needs
 
-IN_CI = ("confluent", "kafka-python", "aiokafka", "java")
+IN_CI = ("confluent", "kafka-python", "aiokafka", "java", "highwater")
 # The clients of each setup. README.md describes the setups.
 SETUPS = {
     "standalone": CLIENTS,
@@ -30,8 +30,8 @@ SETUPS = {
     "kills": CLIENTS,
     "changes": CLIENTS,
     "sasl": CLIENTS,
-    "mtls": ("confluent", "java"),
-    "oauth": ("confluent", "java"),
+    "mtls": ("confluent", "java", "highwater"),
+    "oauth": ("confluent", "java", "highwater"),
 }
 DISTURBANCES = {"kills": disturbances.kill_next, "changes": disturbances.change_members}
 # With KIP-848 the broker sets what classic members set themselves.

@@ -40,6 +40,8 @@ class Network:
         # By node and whom it does not hear well, how many packets of a hundred it misses.
         self.missed = {node: {} for node in self.nodes}
         self.has_island = False
+        # The nodes whose hosts are without power.
+        self.silent: set[int] = set()
         self.stack = contextlib.ExitStack()
 
     def __enter__(self):
@@ -109,6 +111,18 @@ class Network:
                 self._filter(node, missed[node])
         self.missed = missed
 
+    def power_off(self, node: int) -> None:
+        """From now on the node's host sends and receives nothing. It still responds to ARP, so
+        senders get no error either, as if a router stood in between."""
+        self.silent.add(node)
+        self._filter(node, self.missed[node])
+
+    def power_on(self, node: int) -> None:
+        """The host returns without its connections, whose closes nobody has received."""
+        run("ip", "netns", "exec", f"{self.name}n{node}", "ss", "--kill", "--tcp", "--all")
+        self.silent.remove(node)
+        self._filter(node, self.missed[node])
+
     def separate(self, nodes):
         """From now on these nodes reach only each other, as behind a switch that has lost its
         uplink. Unlike `lose`, this takes effect for all of them at once."""
@@ -127,6 +141,10 @@ class Network:
             packages.apt_install("nftables")
         rules = ["flush ruleset", "add table inet loss"]
         rules.append("add chain inet loss input { type filter hook input priority 0; }")
+        if node in self.silent:
+            rules.append("add rule inet loss input drop")
+            rules.append("add chain inet loss output { type filter hook output priority 0; }")
+            rules.append("add rule inet loss output drop")
         for sender, percent in missed.items():
             if sender == CLIENTS:
                 source = f"iifname {self.clients}"

@@ -154,7 +154,8 @@ class Cell:
                 self.load.spawn(self.explain)
             return not found
 
-        limit_s = LEADER_LIMIT_S if what == "leaders" else LIMIT_S
+        progress_s = self.scenario.progress_limit_s or LIMIT_S
+        limit_s = LEADER_LIMIT_S if what == "leaders" else progress_s
         until(is_over, lambda: f"{what} after {self.load.faults[-1:]}: {missing()}", limit_s, 0.1)
 
     def explain(self) -> None:

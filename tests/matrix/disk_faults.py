@@ -1,4 +1,5 @@
-"""Faults after which a node does not have what it wrote: another disk, an old one, a damaged one.
+"""Faults after which a node does not have what it wrote: another disk, an old one, a damaged one,
+or an empty journal drive.
 
 They mix with no other kinds: a cluster of three outlives one such disk at a time. A node that is
 refused gets a new disk as docs/operations.md says, while clients go on; the one that it had stays
@@ -7,14 +8,16 @@ beside it, to be looked at.
 
 import contextlib
 import os
+import random
 import re
 import time
 from collections import defaultdict
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from kit import machine, procedures
 from kit.waiting import until
-from matrix.faults import NODE_IDS, Faults
+from matrix.faults import NODE_IDS, Fault, Faults
 
 START_LIMIT_S = 60
 TURNED_AWAY = "a node was rejected"
@@ -118,6 +121,45 @@ class ReplaceFaults(DiskFaults):
         refusal, self.refusal = self.refusal, None
         if refusal:
             self.replace(refusal)
+
+
+class JournalFaults(DiskFaults):
+    """A node is killed and loses its journal. It returns as docs/operations.md says."""
+
+    node: int | None = None
+
+    def tolerated(self, rng: random.Random) -> Iterator[Fault]:
+        for node in rng.sample(NODE_IDS, len(NODE_IDS)):
+            yield self.lose(node)
+
+    def begin(self, rng: random.Random) -> Fault:
+        return self.lose(rng.choice(NODE_IDS))
+
+    def lose(self, node: int) -> Fault:
+        unsettled = until(lambda: procedures.metric(self.cluster, node, "journal_unsettled_bytes"),
+                          f"node {node} has records that are only in its journal", START_LIMIT_S)
+        self.node = node
+        self.kill()
+        for file in (self.data_dir / "journal").iterdir():
+            file.unlink()
+        return Fault("lost-journal", f"of node {node}, with {unsettled:.0f} bytes", absent=node)
+
+    def end(self) -> None:
+        node, self.node = self.node, None
+        if node is None:
+            return
+        refusal = refusal_of_start(self.cluster, node)
+        assert refusal, f"node {node} is let in without its journal"
+        acceptance = re.search(r"accept_lost_journal=\d+", refusal)
+        assert acceptance, refusal
+
+        server = self.cluster[node]
+        server.sets.append(acceptance[0])
+        self.cluster.start_again([node])
+        server.sets.remove(acceptance[0])
+
+        # The next loss could otherwise take the last copy of a record.
+        procedures.wait_until_whole(self.cluster)
 
 
 def flip(file, at, rng):

@@ -10,14 +10,15 @@ import random
 import signal
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from clusters.node_losses import loss_of
+from clusters.node_losses import Silence, loss_of
 from kit import commands, kafka, messages, procedures
 from kit.cluster import NODES
 from kit.network import CLIENTS
+from matrix.stage import SLOW_NODE
 
 LOSS_PERCENT = (5, 40)
 # Less than the load needs, and waits on both sides of the time after which others lead.
@@ -167,6 +168,18 @@ class NodeFaults(Faults):
             self.returning.result()
 
 
+class SilentHosts(NodeFaults):
+    """Hosts lose power. Each is away once in every round, so that every role is hit."""
+
+    def __init__(self, site, load):
+        super().__init__(site, load, ["power"])
+        self.losses = [Silence(self.network, self.losses[0])]
+
+    def tolerated(self, rng):
+        for node in rng.sample(NODE_IDS, NODES):
+            yield Fault(*self.take(self.losses[0], [node]), absent=node)
+
+
 class RoleKills(NodeFaults):
     """Kills the nodes of each role in turn. Its mixes are those of any kills."""
 
@@ -201,6 +214,26 @@ class RoleKills(NodeFaults):
                 yield Fault(name, f"{told}, restarted")
             else:
                 yield Fault(name, f"{told} ({role})", absent=nodes[0])
+
+
+class KillsBesideSlowDrive(NodeFaults):
+    """Kills each node with a fast drive, so that elections and commits need the slow one."""
+
+    def kill(self, node: int, role: str) -> Fault:
+        name, told = self.take(self.losses[0], [node])
+        return Fault(name, f"{told} ({role})", absent=node)
+
+    def controller(self) -> int:
+        with self.cluster[1].connect() as connection:
+            return int(kafka.quorum_leader(connection))
+
+    def tolerated(self, _rng: random.Random) -> Iterator[Fault]:
+        while (controller := self.controller()) == SLOW_NODE:
+            yield self.kill(SLOW_NODE, "slow controller")
+        yield self.kill(controller, "controller")
+
+        (other,) = set(NODE_IDS) - {SLOW_NODE, controller}
+        yield self.kill(other, "the other fast node")
 
 
 class Upgrade(NodeFaults):

@@ -6,10 +6,11 @@ from functools import partial
 from typing import Any
 
 from compatibility.releases import LAST
-from matrix.disk_faults import DamageFaults, ReplaceFaults
+from matrix.disk_faults import DamageFaults, JournalFaults, ReplaceFaults
 from matrix.faults import (
-    AFTER_PAUSE_S, SHAPES, BucketFaults, ClientFaults, ClockFaults, DelayFaults, Faults, LinkFaults,
-    MoveFaults, NodeFaults, PauseFaults, ResponseFaults, RoleKills, Upgrade, split,
+    AFTER_PAUSE_S, SHAPES, BucketFaults, ClientFaults, ClockFaults, DelayFaults, Faults,
+    KillsBesideSlowDrive, LinkFaults, MoveFaults, NodeFaults, PauseFaults, ResponseFaults,
+    RoleKills, SilentHosts, Upgrade, split,
 )
 
 Kind = Callable[..., Faults]
@@ -27,6 +28,8 @@ class Scenario:
     # For a long run. The mixes of a round go on until it has had its kills.
     rounds: int = 2
     kills_per_round: int = 0
+    # How long the load may stall, if that is less than `workload.LIMIT_S`.
+    progress_limit_s: float | None = None
 
 
 def nodes(*ways: str) -> Kind:
@@ -41,7 +44,8 @@ NETWORK, DISKS, CLOCKS = {"has_network": True}, {"has_disks": True}, {"has_clock
 RELAY = NETWORK | {"has_relay": True}
 # The watchdog of a paused node closes its connections, and clients then often reconnect to the
 # leader as well. A paused machine has no running watchdog either.
-PAUSED = RELAY | {"settings": ("watchdog=false",)}
+NO_WATCHDOG = {"settings": ("watchdog=false",)}
+PAUSED = RELAY | NO_WATCHDOG
 FIVE_REPLICAS = {"nodes": 5, "replication_factor": 5}
 STANDALONE = {"nodes": 1, "replication_factor": 1, "shards": 2}
 
@@ -64,6 +68,10 @@ COMMON = {
     "replace": Scenario([ReplaceFaults]),
     # `procedures.scrub` waits for one shard.
     "damage": Scenario([DamageFaults], {"shards": 1}),
+    "lost-journal": Scenario([JournalFaults], {"has_journal_drives": True}),
+    "slow-drive": Scenario(
+        [partial(KillsBesideSlowDrive, ways=["kill"])], {"has_slow_drive": True}
+    ),
     "pause": Scenario([PauseFaults], PAUSED, AFTER_PAUSE_S, nothing_share=0),
     "five-rf3": Scenario(
         [nodes("kill", "leave", "stop"), SPLITS, ResponseFaults],
@@ -81,6 +89,11 @@ SCENARIOS = COMMON | {
     "standalone": Scenario(
         [partial(RoleKills, roles=("all", "all"))], STANDALONE, step_s=(0.05, 0.5), rounds=4
     ),
+    # A stock client waits up to a minute for each of these hosts.
+    "silent": Scenario([SilentHosts], NETWORK | DISKS, rounds=1),
+    # A silent host without root: its kernel still accepts connections, and it returns with them.
+    # A client that waits for its request timeout misses the limit.
+    "frozen": Scenario([nodes("stop")], NO_WATCHDOG, progress_limit_s=20),
     "five-pause": Scenario([PauseFaults], PAUSED | FIVE_REPLICAS, AFTER_PAUSE_S, nothing_share=0),
     "five-rf5": Scenario(
         [nodes("kill", "power", "stop"), SPLITS, ResponseFaults], RELAY | DISKS | FIVE_REPLICAS

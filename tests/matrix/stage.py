@@ -9,19 +9,21 @@ from typing import Any
 
 from clusters.node_losses import OnDisks
 from kit import bucket, hosts, machine, procedures
-from kit.cluster import NODES, Cluster, Nodes, Place, loopback_places
+from kit.cluster import NODES, Cluster, Nodes, Place, host_of, loopback_places
 from kit.highwater import Highwater
 from kit.network import CLIENTS_HOST, Network
 from kit.secure_clients import ClientCluster
 from matrix.clocks import Clocks
 from matrix.relay import Relay
 from suite import needs
+from tail.slow_device import Controls, slow_volume
 
 # Nodes and the relay run before clients, as if on machines of their own. Otherwise the clients'
 # many threads make leases expire on a busy machine, and their retries keep it that way.
 PRIORITY = ("nice", "-n", "-10")
 # A new group would wait for more members.
 SETTINGS = ("group_initial_rebalance_delay_ms=0",)
+SLOW_NODE, SLOW_WRITE_S = NODES, 0.1
 
 
 @dataclass(frozen=True)
@@ -46,10 +48,24 @@ class Shape:
     has_disks: bool = False
     has_clocks: bool = False
     has_relay: bool = False
+    # Whether each node has a second file system for its journal.
+    has_journal_drives: bool = False
+    # Whether each write of `SLOW_NODE` takes `SLOW_WRITE_S`, once the cluster has formed.
+    has_slow_drive: bool = False
+
+    @property
+    def is_private(self) -> bool:
+        """Whether it changes mounts or routes."""
+        return self.has_network or self.has_disks or self.has_journal_drives or self.has_slow_drive
+
+    @property
+    def short_segment_ms(self) -> int:
+        """For a load that needs many segments. A slow drive could not create them as often."""
+        return 10_000 if self.has_slow_drive else 500
 
     def needs(self) -> list[needs.Need]:
         found = [self.release] if self.release else []
-        if self.has_network or self.has_disks:
+        if self.is_private:
             found += [needs.ROOT_USER, needs.PRIVATE_NETWORK, needs.IP]
             found.append(needs.Package("nft", "nftables"))
         if self.has_clocks:
@@ -92,7 +108,7 @@ class Stage(contextlib.ExitStack):
         self.sites: list[Site] = []
         self.bucket: Any = None
 
-        if shape.has_network or shape.has_disks:
+        if shape.is_private:
             assert hosts.MARKER in os.environ, "this changes mounts and routes"
             machine.run("ip", "link", "set", "lo", "up")
             machine.run("mount", "-t", "tmpfs", "none", "/run")
@@ -114,6 +130,7 @@ class Stage(contextlib.ExitStack):
         places = self._places(site, shape, directory)
         if shape.has_disks:
             self.enter_context(OnDisks("disks", shape.nodes)).mount(directory)
+        drive = self._slow_drive(directory) if shape.has_slow_drive else None
 
         if shape.is_secure:
             # Workloads read metrics without credentials.
@@ -129,6 +146,8 @@ class Stage(contextlib.ExitStack):
         for node, place in enumerate(places[NODES:], NODES + 1):
             join(site.cluster, node, place)
         procedures.wait_until_whole(site.cluster)
+        if drive:
+            drive.delay_s = SLOW_WRITE_S
 
         self.sites.append(site)
         return site.cluster
@@ -140,13 +159,29 @@ class Stage(contextlib.ExitStack):
             site.network.route_to_other_networks()
             places = [replace(it, prefix=(*PRIORITY, *it.prefix)) for it in site.network.places()]
         if shape.has_relay:
-            host = f"{site.network.subnet}.{CLIENTS_HOST}"
-            site.relay = self.enter_context(Relay(host, places, PRIORITY))
+            host = f"{site.network.subnet}.{CLIENTS_HOST}" if site.network else host_of(1)
+            site.relay = self.enter_context(Relay(host, places, PRIORITY if site.network else ()))
             places = site.relay.places()
         if shape.has_clocks:
             site.clocks = Clocks(directory)
             places = site.clocks.places(places)
+        if shape.has_journal_drives:
+            places = self._with_journal_drives(places, directory / "journals")
         return places
+
+    def _with_journal_drives(self, places: list[Place], drives: Path) -> list[Place]:
+        drives.mkdir()
+        self.enter_context(OnDisks("journals", len(places))).mount(drives)
+        return [
+            replace(place, prefix=(*place.prefix, "env", f"HIGHWATER_JOURNAL_DIR={drives}/{node}"))
+            for node, place in enumerate(places, 1)
+        ]
+
+    def _slow_drive(self, directory: Path) -> Controls:
+        volume, controls = self.enter_context(slow_volume(directory, "ext4"))
+        (volume / "data").mkdir()
+        (directory / str(SLOW_NODE)).symlink_to(volume / "data")
+        return controls
 
 
 def join(cluster: Cluster, node: int, place: Place) -> None:

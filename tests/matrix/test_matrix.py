@@ -25,6 +25,7 @@ from matrix.scenarios import SCENARIOS
 from matrix.stage import Stage
 from matrix.workload import Workload
 from matrix.workloads.groups import SteadyGroup
+from matrix.workloads.rust_clients import RustClients
 from suite import needs
 
 SHORT_MIXES_S = 1
@@ -94,11 +95,17 @@ def test_short_cell(args, plan):
     run(args, plan, 1, SHORT_MIXES_S)
 
 
+@pytest.mark.middle
+@pytest.mark.parametrize("plan", [cell(RustClients, "frozen", is_short=True)])
+def test_a_frozen_host(args, plan):
+    run(args, plan, 1, SHORT_MIXES_S)
+
+
 @pytest.mark.gate
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("plan", [cell(row, column) for row in rows() for column in row.scenarios])
 def test_cell(args, size, plan):
     _, scenario, *_ = plan
-    rounds = size("TEST_ROUNDS", 2, scenario.rounds)
+    rounds = size("TEST_ROUNDS", min(2, scenario.rounds), scenario.rounds)
     kills = size("TEST_ROUND_KILLS", 0, scenario.kills_per_round) if scenario.kills_per_round else 0
     run(args, plan, rounds, size("TEST_MIX_SECONDS", 4, 8), kills)

@@ -1,4 +1,4 @@
-import java.util.Map;
+import java.util.HashMap;
 import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
@@ -14,9 +14,13 @@ final class TimedProducer {
         int partitions = Integer.parseInt(words[2]);
         int recordsPerS = Integer.parseInt(words[3]);
         int recordBytes = Integer.parseInt(words[4]);
-        var producer = new KafkaProducer<>(
-                Map.<String, Object>of("bootstrap.servers", words[0]),
-                new StringSerializer(), new StringSerializer());
+        var settings = new HashMap<String, Object>();
+        settings.put("bootstrap.servers", words[0]);
+        for (int at = 5; at < words.length; at++) {
+            String[] setting = words[at].split("=", 2);
+            settings.put(setting[0], setting[1]);
+        }
+        var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
         producer.partitionsFor(topic);
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
             isEnding = true;

@@ -27,10 +27,19 @@ def librdkafka():
 
 
 @functools.cache
-def java():
+def librdkafka_consumer():
+    return [environments.TESTS.install(), HERE / "librdkafka-consumer"]
+
+
+@functools.cache
+def java(source="TimedProducer.java"):
     apache_kafka.fetch()
     jars = ":".join(str(jar) for name in JARS for jar in JAVA_LIBRARIES.glob(name))
-    return ["java", *JAVA_OPTIONS, "-cp", jars, HERE / "TimedProducer.java"]
+    return ["java", *JAVA_OPTIONS, "-cp", jars, HERE / source]
+
+
+def java_consumer():
+    return java("TimedConsumer.java")
 
 
 def percentile(samples, percent):
@@ -67,17 +76,16 @@ class Outcomes:
         ]
 
 
-class Producer(Server):
-    """One of them, on a `Topic`; `program` is `librdkafka` or `java`."""
+class TimedClient(Server):
+    """A process on a `Topic`. `program` returns its command, and `words` follow the topic's."""
 
-    NAME = "the producer"
+    NAME = "the client"
     CODES = apache_kafka.ApacheKafka.CODES
     LINES_MAX = sys.maxsize
 
-    def __init__(self, program, topic, *settings, records_per_s=RECORDS_PER_S):
+    def __init__(self, program, topic, *words):
         self.outcomes, self.lines_read = Outcomes(topic.partitions), 0
-        words = (topic.cluster.address, topic.name, topic.partitions, records_per_s, RECORD_BYTES)
-        super().__init__([*program(), *words, *settings])
+        super().__init__([*program(), topic.cluster.address, topic.name, topic.partitions, *words])
 
     def told(self):
         """Its `Outcomes` so far."""
@@ -89,10 +97,17 @@ class Producer(Server):
     def wait_until_past(self, moment_ns):
         def is_past():
             if not self.is_running():
-                raise self.Failure(f"the producer has ended:\n{self.output.tail()}")
+                raise self.Failure(f"{self.NAME} has ended:\n{self.output.tail()}")
             return self.told().are_past(moment_ns)
 
         until(is_past, "records of every partition are answered", THROUGH_S, 0.02)
+
+
+class Producer(TimedClient):
+    NAME = "the producer"
+
+    def __init__(self, program, topic, *settings, records_per_s=RECORDS_PER_S):
+        super().__init__(program, topic, records_per_s, RECORD_BYTES, *settings)
 
 
 def wait_until_through(producers):

@@ -13,14 +13,11 @@ from confluent_kafka import Producer
 from kit.procedures import command
 from kit.waiting import until
 from matrix.clients import Reader, settings
-from matrix.stage import Shape
+from matrix.stage import Shape, Stage
 from matrix.workload import LIMIT_S, Progress, Topic, Workload
 
 TOPIC, PARTITIONS = "table", range(3)
-SETTINGS = (
-    "cleanup.policy=compact", "segment.ms=500", "min.cleanable.dirty.ratio=0.01",
-    "delete.retention.ms=1000",
-)
+SETTINGS = ("cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01", "delete.retention.ms=1000")
 KEYS_IN_USE, RECORDS_PER_KEY, TOMBSTONE_SHARE = 10, 5, 0.2
 Record = tuple[bytes, bytes | None]
 
@@ -31,8 +28,12 @@ def table_of(records: Any) -> dict[bytes, bytes]:
 
 class Compacted(Workload):
     shape = Shape(shards=2, settings=("log_cleaner_backoff_ms=200",))
-    topics = (Topic(TOPIC, len(PARTITIONS), SETTINGS),)
     short_scenario = "replace"
+
+    def __init__(self, stage: Stage, clients: list[str], seed: int) -> None:
+        config = (*SETTINGS, f"segment.ms={stage.shape.short_segment_ms}")
+        self.topics = (Topic(TOPIC, len(PARTITIONS), config),)
+        super().__init__(stage, clients, seed)
 
     def start(self) -> None:
         # The only producer is idempotent and never gives up, so a record's index is its offset.

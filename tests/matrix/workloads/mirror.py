@@ -19,13 +19,14 @@ from kit.cluster import Nodes
 from kit.procedures import command, wait_until_whole
 from kit.waiting import until
 from matrix.clients import Installed, Reader, Transactor, settings
-from matrix.stage import Shape, Site
+from matrix.stage import Shape, Site, Stage
 from matrix.workload import LIMIT_S, Progress, Topic, Workload
 from suite import needs
 
-COMPACTED = ("cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0.01")
-TOPICS = (Topic("plain", 3), Topic("payments", 3), Topic("table", 3, COMPACTED))
-PLACES = [(topic.name, it) for topic in TOPICS for it in range(topic.partitions)]
+COMPACTED = ("cleanup.policy=compact", "min.cleanable.dirty.ratio=0.01")
+PARTITIONS = 3
+PLAIN_TOPICS = (Topic("plain", PARTITIONS), Topic("payments", PARTITIONS))
+PLACES = [(topic, it) for topic in ("plain", "payments", "table") for it in range(PARTITIONS)]
 SETTINGS = (
     "offsets_topic_partitions=3", "transaction_state_log_num_partitions=3",
     "log_cleaner_backoff_ms=1000",
@@ -35,11 +36,20 @@ SETTINGS = (
 def member(server: Any) -> Any:
     """With automatic storing, closing a consumer commits past unread transactions."""
     consumer = Consumer(settings(
-        server, group_id="billing", auto_offset_reset="earliest", auto_commit_interval_ms=200,
+        server, group_id="billing", auto_offset_reset="earliest", enable_auto_commit=False,
         enable_partition_eof=True, enable_auto_offset_store=False,
     ))
     consumer.subscribe(["payments"])
     return consumer
+
+
+def commit(consumer: Any) -> bool:
+    """Waits for the result. librdkafka may repeat an automatic commit after a later one."""
+    try:
+        consumer.commit(asynchronous=False)
+    except KafkaException as error:
+        return bool(error.args[0].code() == KafkaError._NO_OFFSET)
+    return True
 
 
 def unread(server: Any) -> list[int]:
@@ -62,8 +72,12 @@ class Mirror(Workload):
     """`cluster` is the source of the moment."""
 
     shape = Shape(settings=SETTINGS)
-    topics = TOPICS
     short_scenario: str | None = "kill"
+
+    def __init__(self, stage: Stage, clients: list[str], seed: int) -> None:
+        segment = f"segment.ms={max(1000, stage.shape.short_segment_ms)}"
+        self.topics = (*PLAIN_TOPICS, Topic("table", PARTITIONS, (*COMPACTED, segment)))
+        super().__init__(stage, clients, seed)
 
     def start(self) -> None:
         shape, login = self.stage.shape, []
@@ -103,6 +117,7 @@ class Mirror(Workload):
     def bill(self) -> None:
         """It takes at most half of the payments, so the group lags."""
         with contextlib.closing(member(self.cluster)) as consumer:
+            is_committed = True
             while not self.stopping.wait(0.1):
                 may_read = 2 * len(self.billed) < len(self.payer.committed)
                 if not may_read or (message := consumer.poll(0)) is None:
@@ -116,6 +131,9 @@ class Mirror(Workload):
                 self.billed_at_source.add(int(message.value()))
                 with contextlib.suppress(KafkaException):
                     consumer.store_offsets(message)
+                is_committed = commit(consumer)
+
+            until(lambda: is_committed or commit(consumer), "the last commit succeeds", LIMIT_S)
 
     def follow(self) -> None:
         def is_copying() -> bool:

@@ -28,7 +28,7 @@ class Plain(Workload):
     # Segments are as small as they may be, so that some are begun and closed during the faults.
     topics = (Topic(TOPIC, PARTITIONS, (f"segment.bytes={1 << 20}",), is_compared=True),)
     libraries = tuple(PROGRAMS)
-    scenarios = (*Workload.scenarios, "healthy", "five-pause", "five-rf5")
+    scenarios = (*Workload.scenarios, "healthy", "silent", "five-pause", "five-rf5")
     short_scenario = "standstill"
 
     @classmethod

@@ -23,6 +23,7 @@ Entry = tuple[int, str]
 
 class RustClients(Workload):
     topics = (Topic(TOPIC, PARTITIONS),)
+    scenarios = (*Workload.scenarios, "silent", "frozen")
     short_scenario = "kill"
 
     @classmethod

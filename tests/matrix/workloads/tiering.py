@@ -25,7 +25,7 @@ from suite import needs
 
 SETTINGS = (
     "tier_object_bytes=256KiB", "tier_upload_interval_ms=1s", "tier_memory_mb=8",
-    "offsets_topic_partitions=2", "transaction_state_log_num_partitions=1", "topic.segment.ms=500",
+    "offsets_topic_partitions=2", "transaction_state_log_num_partitions=1",
     "topic.remote.storage.enable=true", "journal_settle_ms=500",
 )
 PLACES = (("history", 0), ("history", 1), ("moved", 0), ("table", 0))
@@ -85,6 +85,11 @@ class Tiering(Workload):
     @classmethod
     def needs(cls, clients: list[str]) -> list[needs.Need]:
         return [*needs.JAVA_TOOLS, Installed(apache_kafka.fetch)] if "java" in clients else []
+
+    def start_cluster(self) -> Any:
+        shape = self.stage.shape
+        settings = (*shape.settings, f"topic.segment.ms={shape.short_segment_ms}")
+        return self.stage.start("main", replace(shape, settings=settings))
 
     def start(self) -> None:
         self.acknowledged: Logs = {it: {} for it in PLACES}
@@ -193,7 +198,8 @@ class Tiering(Workload):
         self.stop_threads()
         self.compare(self.followed, "read_committed")
 
-        new = self.stage.start("restored", replace(self.shape, shards=1))
+        settings = (*SETTINGS, f"topic.segment.ms={self.shape.short_segment_ms}")
+        new = self.stage.start("restored", replace(self.shape, shards=1, settings=settings))
         logs = self.restore(new)
         if "java" in self.clients:
             read_with_java(new, logs[PLACES[0]])

@@ -33,6 +33,7 @@ class Transactions(Workload):
     topics = (Topic("input", PARTITIONS), Topic("output", PARTITIONS, is_compared=True))
     libraries = Program.LIBRARIES
     needs = staticmethod(Program.needs)
+    scenarios = (*Workload.scenarios, "silent")
     short_scenario = "kill"
 
     def start(self) -> None:
