@@ -1,4 +1,4 @@
-//! The files that commands read: offsets, reassignments and records in JSON.
+//! The files that commands read: offsets, reassignments, records in JSON and workloads.
 
 #![no_main]
 
@@ -7,4 +7,5 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
     read_as_every_file(bytes);
+    highwater_bench::fuzzing::read_as_every_file(bytes);
 });

@@ -180,7 +180,11 @@ fn entry(name: &str, bytes: &[u8]) -> String {
 }
 
 fn input_files(corpus: &Path) -> Result<()> {
-    for (at, sample) in highwater_cli::fuzzing::SAMPLES.iter().enumerate() {
+    let samples = [
+        highwater_cli::fuzzing::SAMPLES,
+        highwater_bench::fuzzing::SAMPLES,
+    ];
+    for (at, sample) in samples.as_flattened().iter().enumerate() {
         std::fs::write(corpus.join(format!("input_files/seed-{at}")), sample)?;
     }
     Ok(())
