@@ -14,6 +14,11 @@ pub fn now_ns() -> u64 {
     read_clock(libc::CLOCK_MONOTONIC)
 }
 
+/// Nanoseconds of seconds.
+pub fn ns_of(seconds: f64) -> u64 {
+    (seconds * 1e9).round() as u64
+}
+
 /// Nanoseconds since 1970 of the wall clock, which may step.
 pub fn wall_ns() -> u64 {
     read_clock(libc::CLOCK_REALTIME)

@@ -1,8 +1,8 @@
-//! Looks for the knee: the highest rate whose p99 stays under a bound.
+//! Looks for the knee: the highest rate that holds.
 //!
 //! Climbs by a factor until a rate fails, then halves the interval between the highest that held and
-//! the lowest that failed until both are close. A failure at the first rung goes down instead. Owns
-//! no clock and sends nothing: its caller reports whether a rate held.
+//! the lowest that failed until both are close. A failure at the first rung goes down instead.
+//! One stall can fail a run, so a rate has to fail twice. It owns no clock and sends nothing.
 
 /// Each rung over the one below, on the way up.
 const CLIMB: f64 = 1.6;
@@ -17,6 +17,8 @@ pub struct Ladder {
     to: f64,
     held: Option<f64>,
     failed: Option<f64>,
+    /// The next rate has failed once.
+    is_doubted: bool,
     tried: usize,
 }
 
@@ -28,6 +30,7 @@ impl Ladder {
             to,
             held: None,
             failed: None,
+            is_doubted: false,
             tried: 0,
         }
     }
@@ -45,6 +48,11 @@ impl Ladder {
 
     /// Takes the result of the last rate: whether it held.
     pub fn take_result(&mut self, held: bool) {
+        self.is_doubted = !held && !self.is_doubted;
+        if self.is_doubted {
+            return;
+        }
+
         self.tried += 1;
         match held {
             true => self.held = Some(self.held.unwrap_or(0.0).max(self.next)),
@@ -91,6 +99,17 @@ mod tests {
             );
             assert!(tried <= RUNGS_MAX);
         }
+    }
+
+    #[test]
+    fn only_a_second_failure_counts() {
+        let mut ladder = Ladder::new(1000.0, 1e7);
+        let mut rates = Vec::new();
+        for held in [false, true, false, false] {
+            ladder.take_result(held);
+            rates.extend(ladder.rate().map(f64::round));
+        }
+        assert_eq!(rates, [1000.0, 1600.0, 1600.0, 1265.0]);
     }
 
     #[test]

@@ -1,27 +1,30 @@
-//! One run: starts the threads, gathers their reports, and makes a [`Run`] of them.
+//! Leads one run: prepares it, starts all threads together, and follows them to the end.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
+use highwater_bench_report::Run;
 use highwater_bench_report::warnings::Seen;
-use highwater_bench_report::{Interval, Run};
+use highwater_cli_base::interrupt::{Interrupt, LOOK_EVERY};
 
 use crate::clock::{now_ns, wall_ns};
-use crate::plan::{Pace, Plan, ns_of};
-use crate::recorder::{SeriesKind, Tally};
-use crate::worker::{Common, ThreadReport, Times, Worker};
+use crate::crew::{Order, Signal, ThreadReport};
+use crate::gather::Gathered;
+use crate::hosts::team::{ClockOffset, Team};
+use crate::progress::Shown;
+use crate::reporting::print_line;
+use crate::timetable::Timetable;
+use crate::worker::with_client;
+use crate::workload::Workload;
+use crate::{audit, groups};
 
-/// Reports of threads that may wait to be read; each thread sends one a second for each series.
-const REPORTS_MAX: usize = 4096;
-/// Between "all are ready" and the first record.
+/// Between a signal and the moment that it names, so that it reaches every thread in time.
 const LEAD_NS: u64 = 100_000_000;
-/// Connecting and the first record of every producer.
-const SET_UP: Duration = Duration::from_secs(120);
-/// What a thread may need beyond the time that answers are waited for.
-const GRACE: Duration = Duration::from_secs(30);
+/// For connecting, and the first record of every producer.
+const SET_UP_NS: u64 = 120_000_000_000;
+/// What a thread may need beyond the waits for responses and for consumers.
+const GRACE_NS: u64 = 30_000_000_000;
+/// How long the threads of a failed run get to leave their groups.
+const LEAVING: Duration = Duration::from_secs(3);
 
 /// A run, and what its figures do not show.
 pub struct Measured {
@@ -29,250 +32,217 @@ pub struct Measured {
     pub seen: Seen,
 }
 
-/// A piece of time that all threads have reported.
-pub struct Progress<'a> {
-    pub interval: &'a Interval,
-    /// Seconds since the start, warm-up included.
-    pub elapsed_s: f64,
-    pub is_warm_up: bool,
+/// What stays the same through the runs of a ladder.
+pub struct Leader<'a> {
+    pub team: &'a mut Team,
+    pub interrupt: &'a Interrupt,
+    /// That of [`Order`].
+    pub id: u64,
+    /// The mark of the last run.
+    pub mark: u32,
 }
 
-/// Pieces of one series that begin at the same moment, from all threads.
-struct Piece {
-    tally: Tally,
-    overdue: u64,
-    threads: usize,
-}
+impl Leader<'_> {
+    /// Whether Ctrl-C has come on any host.
+    pub fn is_interrupted(&self) -> bool {
+        self.interrupt.has_come() || self.team.is_interrupted()
+    }
 
-struct Gathered<'a> {
-    plan: &'a Plan,
-    times: Times,
-    pieces: BTreeMap<(u64, SeriesKind), Piece>,
-    intervals: Vec<Interval>,
-    totals: BTreeMap<SeriesKind, (Tally, Vec<String>)>,
-    cpu_ns_max: u64,
-    waited_ns_max: u64,
-    ended: usize,
-}
-
-/// Runs the plan; `progress` sees every second of it.
-///
-/// # Errors
-/// A thread cannot connect, or does not end.
-pub fn measure(
-    plan: &Plan,
-    label: &str,
-    progress: &mut dyn FnMut(&Progress<'_>),
-) -> Result<Measured, String> {
-    let (sender, reports) = sync_channel(REPORTS_MAX);
-    let common = Arc::new(Common::default());
-    common.producing.store(plan.threads, Ordering::SeqCst);
-    let mark = wall_ns();
-    for thread in 0..plan.threads {
-        let worker = Worker {
-            plan: plan.clone(),
-            thread,
-            mark,
-            common: Arc::clone(&common),
-            reports: sender.clone(),
+    /// Runs the workload with its rates multiplied. `None` if Ctrl-C comes before anything counts.
+    pub fn measure(
+        &mut self,
+        workload: &Workload,
+        scale: f64,
+        shown: &mut Shown,
+    ) -> Result<Option<Measured>, String> {
+        self.mark = self.mark % ((1 << crate::stamp::MARK_BITS) - 1) + 1;
+        let workload = &workload.scaled(scale);
+        let mut order = Order {
+            id: self.id,
+            mark: self.mark,
+            scale,
+            starts: Vec::new(),
         };
-        std::thread::Builder::new()
-            .name(format!("load-{thread}"))
-            .spawn(move || worker.run())
-            .map_err(|error| format!("thread {thread} cannot be started: {error}"))?;
-    }
-    drop(sender);
-    wait_until_ready(&reports, plan.threads)?;
-    let start_ns = now_ns() + LEAD_NS;
-    let wall_offset = wall_ns() as i64 - now_ns() as i64;
-    common.start_ns.store(start_ns, Ordering::SeqCst);
-    let mut gathered = Gathered {
-        plan,
-        times: Times::new(plan, start_ns),
-        pieces: BTreeMap::new(),
-        intervals: Vec::new(),
-        totals: BTreeMap::new(),
-        cpu_ns_max: 0,
-        waited_ns_max: 0,
-        ended: 0,
-    };
-    while gathered.ended < plan.threads {
-        let left = gathered.times.drained_ns.saturating_sub(now_ns());
-        let report = reports.recv_timeout(Duration::from_nanos(left) + GRACE);
-        gathered.take(report.map_err(not_ended)?, progress)?;
-    }
-    let clock_step_ns = wall_ns() as i64 - now_ns() as i64 - wall_offset;
-    let seen = Seen {
-        wall_clock_step_ms: clock_step_ns.unsigned_abs() as f64 / 1e6,
-        waited_share: gathered.waited_ns_max as f64 / ns_of(plan.seconds) as f64,
-    };
-    Ok(Measured {
-        run: gathered.into_run(label),
-        seen,
-    })
-}
 
-fn not_ended(error: RecvTimeoutError) -> String {
-    match error {
-        RecvTimeoutError::Timeout => "a thread of the load does not end".to_string(),
-        RecvTimeoutError::Disconnected => "a thread of the load ended early".to_string(),
+        let measured =
+            prepare(workload, &mut order).and_then(|()| self.lead(workload, &order, shown));
+        if !matches!(measured, Ok(Some(_))) {
+            self.give_up();
+        }
+        shown.end();
+        groups::remove(workload, &order);
+        measured
     }
-}
 
-fn wait_until_ready(reports: &Receiver<ThreadReport>, threads: usize) -> Result<(), String> {
-    for _ in 0..threads {
-        match reports.recv_timeout(SET_UP) {
-            Ok(ThreadReport::Ready) => {}
-            Ok(ThreadReport::Failed(why)) => return Err(why),
-            Ok(ThreadReport::Piece { .. } | ThreadReport::Ended { .. }) => {
-                return Err("a thread began before the others were ready".to_string());
+    fn lead(
+        &mut self,
+        workload: &Workload,
+        order: &Order,
+        shown: &mut Shown,
+    ) -> Result<Option<Measured>, String> {
+        self.team.signal(&Signal::Prepare(order.clone()))?;
+        if !self.await_readiness(workload, order)? {
+            return Ok(None);
+        }
+
+        // The producers' first records are in the logs by now.
+        let ends_before = audit::ends(workload, order.id)?;
+        let clocks = self.team.clock_offsets()?;
+        let round_trip_ns = clocks.iter().map(|it| 2 * it.error_ns).max();
+        let lead_ns = LEAD_NS + round_trip_ns.unwrap_or(0);
+        let timetable = Timetable::new(workload, now_ns() + lead_ns, self.team.cues());
+        let wall_offset_ns = wall_ns().wrapping_sub(now_ns());
+        self.team.start(timetable.start_ns, &clocks)?;
+
+        let mut gathered = Gathered::new(workload, &timetable, self.team.threads);
+        self.follow(&timetable, lead_ns, &mut gathered, shown)?;
+
+        let clock_step_ns = wall_ns()
+            .wrapping_sub(now_ns())
+            .wrapping_sub(wall_offset_ns) as i64;
+        let seen = Seen {
+            wall_clock_step_ms: clock_step_ns.unsigned_abs() as f64 / 1e6,
+            waited_share: gathered.waited_share(),
+        };
+        let clock_error_us = clock_error_us(&clocks, &self.team.clock_offsets()?);
+        match audit::ends(workload, order.id) {
+            Ok(ends) => gathered.offsets = Some(audit::added(&ends_before, &ends)),
+            Err(why) => print_line(&format!("highwater: the logs may have lost records: {why}")),
+        }
+        let run = gathered.into_run().map(|run| Run {
+            clock_error_us,
+            ..run
+        });
+        Ok(run.map(|run| Measured { run, seen }))
+    }
+
+    /// Waits until all clients are connected and all groups are stable. Returns `false` after Ctrl-C.
+    fn await_readiness(&self, workload: &Workload, order: &Order) -> Result<bool, String> {
+        let deadline_ns = now_ns() + SET_UP_NS;
+        let (mut ready, mut unstable) = (0, groups::to_await(workload, order));
+        loop {
+            if ready == self.team.threads {
+                groups::retain_unstable(&workload.admin, &mut unstable)?;
+                if unstable.is_empty() {
+                    return Ok(true);
+                }
             }
-            Err(_) => {
-                let seconds = SET_UP.as_secs();
-                return Err(format!("the load is not connected after {seconds} s"));
+            if self.is_interrupted() {
+                return Ok(false);
+            }
+            if now_ns() > deadline_ns {
+                let what = match unstable.first().filter(|_| ready == self.team.threads) {
+                    Some((group, _)) => format!("the group {group} is not stable"),
+                    None => "the load is not connected".to_owned(),
+                };
+                return Err(format!("{what} after two minutes"));
+            }
+
+            match self.team.reports.recv_timeout(LOOK_EVERY) {
+                Ok(ThreadReport::Ready) => ready += 1,
+                Ok(ThreadReport::Failed(why)) => return Err(why),
+                Ok(_) => return Err("a thread began before the others were ready".to_owned()),
+                Err(_) => {}
             }
         }
     }
-    Ok(())
-}
 
-impl Gathered<'_> {
-    fn take(
+    /// Takes the threads' reports, and moves them from stage to stage.
+    fn follow(
         &mut self,
-        report: ThreadReport,
-        progress: &mut dyn FnMut(&Progress<'_>),
+        timetable: &Timetable,
+        lead_ns: u64,
+        gathered: &mut Gathered<'_>,
+        shown: &mut Shown,
     ) -> Result<(), String> {
-        match report {
-            ThreadReport::Ready => {}
-            ThreadReport::Failed(why) => return Err(why),
-            ThreadReport::Piece {
-                series,
-                start_ns,
-                tally,
-                overdue,
-            } => self.take_piece(series, start_ns, &tally, overdue, progress),
-            ThreadReport::Ended {
-                series,
-                cpu_ns,
-                waited_ns,
-            } => {
-                self.ended += 1;
-                self.waited_ns_max = self.waited_ns_max.max(waited_ns);
-                self.cpu_ns_max = self.cpu_ns_max.max(cpu_ns);
-                for (kind, tally, examples) in series {
-                    let (total, known) = self
-                        .totals
-                        .entry(kind)
-                        .or_insert_with(|| (Tally::new(), Vec::new()));
-                    total.merge(&tally);
-                    for example in examples {
-                        if !known.contains(&example) {
-                            known.push(example);
-                        }
-                    }
+        let (mut produced, mut consumed, mut ended) = (0, 0, 0);
+        // After Ctrl-C, the waits of a run that would drain a large backlog end early too.
+        let mut finish_at_ns = None;
+        while ended < self.team.threads {
+            let now = now_ns();
+            if self.is_interrupted() && finish_at_ns.is_none() {
+                let stop_ns = timetable.piece_at(now + lead_ns).end;
+                let after_ns = stop_ns.saturating_sub(timetable.start_ns).max(1);
+                self.team.signal(&Signal::Stop { after_ns })?;
+                finish_at_ns = Some(now + crate::clock::ns_of(crate::workload::DRAIN_S));
+            }
+            if finish_at_ns.is_some_and(|it| now >= it) {
+                self.team.signal(&Signal::Finish)?;
+            }
+            if now > timetable.end_ns() + 2 * timetable.drain_ns + GRACE_NS {
+                return Err("a thread of the load does not end".to_owned());
+            }
+
+            let Ok(report) = self.team.reports.recv_timeout(LOOK_EVERY) else {
+                continue;
+            };
+            let stage = match &report {
+                ThreadReport::Produced(_) => Some((&mut produced, Signal::Produced)),
+                ThreadReport::Consumed => Some((&mut consumed, Signal::Finish)),
+                ThreadReport::Ended { .. } => Some((&mut ended, Signal::Finish)),
+                _ => None,
+            };
+            if let Some((count, next)) = stage {
+                *count += 1;
+                if *count == self.team.threads {
+                    self.team.signal(&next)?;
                 }
             }
+            gathered.take(report, shown)?;
         }
         Ok(())
     }
 
-    fn take_piece(
-        &mut self,
-        series: SeriesKind,
-        start_ns: u64,
-        tally: &Tally,
-        overdue: u64,
-        progress: &mut dyn FnMut(&Progress<'_>),
-    ) {
-        let piece = self
-            .pieces
-            .entry((start_ns, series))
-            .or_insert_with(|| Piece {
-                tally: Tally::new(),
-                overdue: 0,
-                threads: 0,
-            });
-        piece.tally.merge(tally);
-        piece.overdue += overdue;
-        piece.threads += 1;
-        if piece.threads < self.plan.threads {
-            return;
+    /// Ends the threads of a run that has no result.
+    fn give_up(&mut self) {
+        // The run has failed already, perhaps because a host is gone.
+        let _ = self.team.signal(&Signal::Stop { after_ns: 1 });
+        let _ = self.team.signal(&Signal::Finish);
+
+        let deadline_ns = now_ns() + LEAVING.as_nanos() as u64;
+        while self.team.has_own_threads() && now_ns() < deadline_ns {
+            let _ = self.team.reports.recv_timeout(LOOK_EVERY);
         }
-        let Some(piece) = self.pieces.remove(&(start_ns, series)) else {
-            return;
+    }
+}
+
+/// Finds where the run's records will begin, and puts its groups there.
+fn prepare(workload: &Workload, order: &mut Order) -> Result<(), String> {
+    order.starts = audit::ends(workload, order.id)?;
+    with_client(&workload.admin, async |client| {
+        groups::create(client, workload, order).await
+    })
+}
+
+/// The most by which the clocks of two hosts may have differed. `None` with one host.
+fn clock_error_us(before: &[ClockOffset], after: &[ClockOffset]) -> Option<f64> {
+    // A clock that drifts is furthest off at the start or at the end.
+    let error_ns = |(before, after): (&ClockOffset, &ClockOffset)| {
+        let drift_ns = before.offset_ns.abs_diff(after.offset_ns);
+        before.error_ns.max(drift_ns.saturating_add(after.error_ns))
+    };
+    let mut errors_ns: Vec<u64> = before.iter().zip(after).map(error_ns).collect();
+    errors_ns.sort_unstable();
+
+    // The two worst clocks may be off in opposite directions.
+    let worst_ns = errors_ns.iter().rev().take(2).map(|it| *it as f64);
+    (!errors_ns.is_empty()).then(|| worst_ns.sum::<f64>() / 1e3)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_clock_error_covers_round_trips_and_drift() {
+        let clock = |offset_us: i64, error_us: u64| ClockOffset {
+            offset_ns: offset_us * 1000,
+            error_ns: error_us * 1000,
         };
-        let interval = self.interval(series, start_ns, &piece);
-        let is_warm_up = start_ns < self.times.measured_ns.start;
-        progress(&Progress {
-            interval: &interval,
-            elapsed_s: (start_ns - self.times.start_ns) as f64 / 1e9 + interval.length_s,
-            is_warm_up,
-        });
-        if !is_warm_up {
-            self.intervals.push(interval);
-        }
-    }
+        assert_eq!(clock_error_us(&[], &[]), None);
 
-    fn interval(&self, series: SeriesKind, start_ns: u64, piece: &Piece) -> Interval {
-        let measured = &self.times.measured_ns;
-        // The piece that ends where the measured time begins may be a short one.
-        let end_ns = match start_ns < measured.start {
-            true => {
-                let behind = (measured.start - start_ns) % crate::recorder::PIECE_NS;
-                start_ns
-                    + if behind == 0 {
-                        crate::recorder::PIECE_NS
-                    } else {
-                        behind
-                    }
-            }
-            false => (start_ns + crate::recorder::PIECE_NS).min(measured.end),
-        };
-        let start_s = (start_ns as f64 - measured.start as f64) / 1e9;
-        piece.tally.interval(
-            series,
-            start_s,
-            (end_ns - start_ns) as f64 / 1e9,
-            piece.overdue,
-        )
-    }
-
-    fn into_run(mut self, label: &str) -> Run {
-        self.count_missing();
-        let measured_s = self.plan.seconds;
-        let series = self
-            .totals
-            .iter()
-            .map(|(kind, (tally, examples))| tally.series(*kind, examples, measured_s));
-        Run {
-            label: label.to_string(),
-            rate_target_per_s: match self.plan.pace {
-                Pace::Rate { per_s, .. } if self.plan.producers > 0 => Some(per_s),
-                Pace::Rate { .. } | Pace::Closed { .. } => None,
-            },
-            warm_up_s: self.plan.warm_up_s,
-            measured_s,
-            series: series.collect(),
-            intervals: self.intervals,
-            replay: None,
-            client_cpu_share: self.cpu_ns_max as f64 / ns_of(measured_s) as f64,
-        }
-    }
-
-    /// Records that were acknowledged and reached a consumer too late or never are its errors.
-    fn count_missing(&mut self) {
-        let produced = self.totals.get(&SeriesKind::Produce);
-        let produced = produced.map_or(0, |(tally, _)| tally.latency.len());
-        let copies = self.plan.group.map_or(self.plan.hot_consumers, |_| 1);
-        let expected = produced * copies as u64;
-        if let Some((tally, examples)) = self.totals.get_mut(&SeriesKind::EndToEnd) {
-            let missing = expected.saturating_sub(tally.latency.len());
-            if missing > 0 {
-                tally.errors += missing;
-                examples.push(
-                    "acknowledged, but in no consumer's hands when the run ended".to_string(),
-                );
-            }
-        }
+        let before = [clock(5, 40), clock(-900, 10), clock(0, 1)];
+        let after = [clock(5, 20), clock(-1000, 15), clock(0, 1)];
+        assert_eq!(clock_error_us(&before, &after), Some(40.0 + 115.0));
     }
 }

@@ -1,26 +1,31 @@
-//! The values of records: where their bytes come from, and the stamp that end-to-end latency needs.
+//! The values of records: their sizes, and where their bytes come from.
 //!
-//! A value begins with 16 bytes: the moment its record was due (ns of the monotonic clock, big
-//! endian) and the mark of this run, by which a consumer knows its own records. The rest is taken in
-//! turn from a few values made before the load starts.
+//! A value begins with its [`Stamp`]. The rest is new in each value, because values that repeat would let a
+//! batch compress better than the payload says.
 
+use std::fmt;
 use std::fs::File;
 use std::io::Read;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use highwater_base::prng::Prng;
 
-/// Bytes of due moment and mark.
-pub const STAMP_BYTES: usize = 16;
-/// Values made beforehand; small enough to stay in a cache, many enough not to repeat in a batch.
-const VALUES: usize = 64;
+use crate::stamp::{STAMP_BYTES, Stamp};
 
+pub const VALUE_BYTES: RangeInclusive<u64> = STAMP_BYTES as u64..=64 << 20;
+pub const DEFAULT_BYTES: usize = 1024;
+/// How much of a payload file is used. No batch is larger.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// What values hold, as the user names it.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Payload {
+pub enum Content {
     /// Bytes that no codec can shrink.
     Random,
     Zero,
-    /// Random for one part in `ratio`, then one byte repeated.
+    /// Random for one part in `ratio`, and then zeros.
     Compressible {
         ratio: f64,
     },
@@ -28,163 +33,291 @@ pub enum Payload {
     File(PathBuf),
 }
 
-impl std::str::FromStr for Payload {
+impl std::str::FromStr for Content {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Payload, String> {
-        let wrong = || {
-            format!(
-                "{text:?} is no payload; allowed are random, zero, compressible:RATIO, file:PATH"
-            )
-        };
+    fn from_str(text: &str) -> Result<Content, String> {
         match text.split_once(':') {
-            None if text == "random" => Ok(Payload::Random),
-            None if text == "zero" => Ok(Payload::Zero),
+            None if text == "random" => Ok(Content::Random),
+            None if text == "zero" => Ok(Content::Zero),
             Some(("compressible", ratio)) => match ratio.parse() {
-                Ok(ratio) if (1.0..=1000.0).contains(&ratio) => Ok(Payload::Compressible { ratio }),
-                _ => Err(format!("the ratio {ratio:?} is no number from 1 to 1000")),
+                Ok(ratio) if (1.0..=1000.0).contains(&ratio) => Ok(Content::Compressible { ratio }),
+                _ => Err("write a ratio from 1 to 1000".to_owned()),
             },
-            Some(("file", path)) if !path.is_empty() => Ok(Payload::File(PathBuf::from(path))),
-            _ => Err(wrong()),
-        }
-    }
-}
-
-impl std::fmt::Display for Payload {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Payload::Random => write!(out, "random"),
-            Payload::Zero => write!(out, "zero"),
-            Payload::Compressible { ratio } => write!(out, "compressible:{ratio}"),
-            Payload::File(path) => write!(out, "file:{}", path.display()),
+            Some(("file", path)) if !path.is_empty() => Ok(Content::File(PathBuf::from(path))),
+            _ => Err("write random, zero, compressible:RATIO or file:PATH".to_owned()),
         }
     }
 }
 
 /// The first bytes of a file, which may have no end.
-fn read_start(path: &Path, bytes_max: usize) -> Result<Vec<u8>, String> {
+fn read_start(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     File::open(highwater_client::file::expand_home(path)?)
-        .and_then(|file| file.take(bytes_max.max(1) as u64).read_to_end(&mut bytes))
+        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
         .map_err(|error| error.to_string())?;
+    if bytes.is_empty() {
+        return Err("it is empty".to_string());
+    }
     Ok(bytes)
 }
 
-/// Makes values of one size.
 #[derive(Clone, Debug)]
-pub struct Values {
-    values: Vec<Vec<u8>>,
-    next: usize,
-    mark: u64,
+enum Material {
+    /// This share of a value is random, and the rest is zero. With a pool, only so many values differ.
+    Random {
+        share: f64,
+        pool: Option<u64>,
+    },
+    File(Arc<[u8]>),
 }
 
-impl Values {
+/// How the values of some producers are made.
+#[derive(Clone, Debug)]
+pub struct Payload {
+    material: Material,
+    /// Each size in bytes, with its weight.
+    sizes: Vec<(usize, u64)>,
+}
+
+impl Default for Payload {
+    fn default() -> Payload {
+        Payload::random(1.0, None)
+    }
+}
+
+impl Payload {
+    fn random(share: f64, pool: Option<u64>) -> Payload {
+        Payload {
+            material: Material::Random { share, pool },
+            sizes: vec![(DEFAULT_BYTES, 1)],
+        }
+    }
+
+    /// Values of the default size.
+    ///
     /// # Errors
     /// The file cannot be read or is empty.
-    pub fn new(payload: &Payload, bytes: usize, mark: u64) -> Result<Values, String> {
-        let mut random = Prng::new(mark);
-        let source = match payload {
-            Payload::File(path) => {
-                let read = read_start(path, VALUES * bytes);
-                let whole = read.and_then(|whole| match whole.is_empty() {
-                    true => Err("it is empty".to_string()),
-                    false => Ok(whole),
-                });
-                whole.map_err(|error| format!("the payload file {}: {error}", path.display()))?
-            }
-            _ => Vec::new(),
-        };
-        let random_bytes = match payload {
-            Payload::Random => bytes,
-            Payload::Zero | Payload::File(_) => 0,
-            Payload::Compressible { ratio } => (bytes as f64 / ratio) as usize,
-        };
-        let value = |index: usize| {
-            let mut value = vec![0u8; bytes];
-            for piece in value[..random_bytes].chunks_mut(8) {
-                piece.copy_from_slice(&random.next_u64().to_be_bytes()[..piece.len()]);
-            }
-            for (at, byte) in value.iter_mut().enumerate().skip(random_bytes) {
-                if !source.is_empty() {
-                    *byte = source[(index * bytes + at) % source.len()];
+    pub fn of(content: &Content) -> Result<Payload, String> {
+        Ok(match content {
+            Content::Random => Payload::default(),
+            Content::Zero => Payload::random(0.0, None),
+            Content::Compressible { ratio } => Payload::random(1.0 / ratio, None),
+            Content::File(path) => {
+                let invalid = |why| format!("the payload file {}: {why}", path.display());
+                Payload {
+                    material: Material::File(read_start(path).map_err(invalid)?.into()),
+                    ..Payload::default()
                 }
             }
-            value
-        };
-        Ok(Values {
-            values: (0..VALUES).map(value).collect(),
-            next: 0,
-            mark,
         })
     }
 
-    /// Stamps values with this mark instead of the seed they were made from.
-    pub fn marked(mut self, mark: u64) -> Values {
-        self.mark = mark;
-        self
+    /// Values that repeat apart from their stamps. `share` of each is random.
+    pub fn pooled(share: f64, pool: u64) -> Payload {
+        Payload::random(share, Some(pool))
     }
 
-    /// A value that no run takes for its own.
-    pub fn unmarked(&self) -> &[u8] {
-        &self.values[0]
+    pub fn with_sizes(self, sizes: Vec<(usize, u64)>) -> Payload {
+        Payload { sizes, ..self }
     }
 
-    /// The next value, stamped.
-    pub fn next(&mut self, due_ns: u64) -> &[u8] {
-        self.next = (self.next + 1) % self.values.len();
-        let value = &mut self.values[self.next];
-        if value.len() >= STAMP_BYTES {
-            value[..8].copy_from_slice(&due_ns.to_be_bytes());
-            value[8..STAMP_BYTES].copy_from_slice(&self.mark.to_be_bytes());
+    pub fn sizes(&self) -> &[(usize, u64)] {
+        &self.sizes
+    }
+
+    pub fn file_bytes(&self) -> Option<usize> {
+        match &self.material {
+            Material::File(bytes) => Some(bytes.len()),
+            Material::Random { .. } => None,
         }
-        value
+    }
+
+    fn weights(&self) -> u64 {
+        self.sizes.iter().map(|(_, weight)| weight).sum()
+    }
+
+    pub fn largest_bytes(&self) -> usize {
+        self.sizes.iter().map(|it| it.0).max().unwrap_or(0)
+    }
+
+    pub fn mean_bytes(&self) -> f64 {
+        let weighted = |&(bytes, weight): &(usize, u64)| bytes as f64 * weight as f64;
+        self.sizes.iter().map(weighted).sum::<f64>() / self.weights() as f64
+    }
+
+    pub fn sizes_in_words(&self) -> String {
+        if let [(bytes, _)] = self.sizes[..] {
+            return format!("{bytes} B");
+        }
+        let sizes = self.sizes.iter();
+        let sizes = sizes.map(|(bytes, weight)| format!("{weight} x {bytes} B"));
+        sizes.collect::<Vec<_>>().join(", ")
     }
 }
 
-/// When a record of the run with this mark was due; `None` for anybody else's.
-pub fn due_of(value: &[u8], mark: u64) -> Option<u64> {
-    let due: [u8; 8] = value.get(..8)?.try_into().ok()?;
-    let found: [u8; 8] = value.get(8..STAMP_BYTES)?.try_into().ok()?;
-    (u64::from_be_bytes(found) == mark).then_some(u64::from_be_bytes(due))
+impl fmt::Display for Payload {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.material {
+            Material::File(ref bytes) => write!(out, "a file of {} B", bytes.len()),
+            Material::Random { share: 0.0, .. } => write!(out, "zero"),
+            Material::Random {
+                share,
+                pool: Some(pool),
+            } => write!(out, "{pool} values, {} % random", share * 100.0),
+            Material::Random { share: 1.0, .. } => write!(out, "random"),
+            Material::Random { share, .. } => write!(out, "compressible:{}", (1.0 / share) as f32),
+        }
+    }
+}
+
+/// Makes the values of one producer.
+#[derive(Clone, Debug)]
+pub struct Values {
+    payload: Payload,
+    weights: u64,
+    random: Prng,
+    /// Where the next value begins in a file.
+    position: usize,
+    /// The current value is its first `bytes`. It is zero from `dirty` on.
+    buffer: Vec<u8>,
+    bytes: usize,
+    dirty: usize,
+}
+
+impl Values {
+    /// Each producer needs another `seed`.
+    pub fn new(payload: &Payload, seed: u64) -> Values {
+        Values {
+            weights: payload.weights(),
+            random: Prng::new(seed),
+            position: 0,
+            buffer: vec![0; payload.largest_bytes()],
+            bytes: 0,
+            dirty: STAMP_BYTES,
+            payload: payload.clone(),
+        }
+    }
+
+    fn choose_bytes(&mut self) -> usize {
+        let mut point = self.random.below(self.weights);
+        for (bytes, weight) in &self.payload.sizes {
+            match point.checked_sub(*weight) {
+                Some(rest) => point = rest,
+                None => return *bytes,
+            }
+        }
+        unreachable!("the point is below the sum of the weights")
+    }
+
+    /// Makes the next value, which still needs its stamp.
+    pub fn renew(&mut self) {
+        self.bytes = self.choose_bytes();
+        match &self.payload.material {
+            Material::Random { share, pool } => {
+                let seed = match pool {
+                    Some(pool) => self.random.below(*pool),
+                    None => self.random.next_u64(),
+                };
+                let mut random = Prng::new(seed);
+                let filled = ((self.bytes as f64 * share) as usize).max(STAMP_BYTES);
+                let (words, rest) = self.buffer[STAMP_BYTES..filled].as_chunks_mut::<8>();
+                words.fill_with(|| random.next_u64().to_le_bytes());
+                rest.fill_with(|| random.next_u64() as u8);
+
+                // A larger value has left random bytes there.
+                self.buffer[filled..self.dirty.max(filled)].fill(0);
+                self.dirty = filled;
+            }
+            Material::File(file) => {
+                let mut unfilled = &mut self.buffer[..self.bytes];
+                while !unfilled.is_empty() {
+                    let bytes = unfilled.len().min(file.len() - self.position);
+                    let (piece, rest) = unfilled.split_at_mut(bytes);
+                    piece.copy_from_slice(&file[self.position..][..bytes]);
+                    self.position = (self.position + bytes) % file.len();
+                    unfilled = rest;
+                }
+            }
+        }
+    }
+
+    pub fn stamp(&mut self, stamp: Stamp) {
+        self.buffer[..STAMP_BYTES].copy_from_slice(&stamp.bytes());
+    }
+
+    pub fn current(&self) -> &[u8] {
+        &self.buffer[..self.bytes]
+    }
+
+    /// The next value, which no run takes for its own.
+    pub fn unmarked(&mut self) -> &[u8] {
+        self.renew();
+        self.stamp(Stamp::default());
+        self.current()
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use highwater_wire::compression::{Codec, compress};
 
     use super::*;
 
-    fn compressed(payload: &Payload) -> f64 {
-        let mut values = Values::new(payload, 10_000, 7).expect("made");
-        let all: Vec<u8> = (0..20).flat_map(|_| values.next(1).to_vec()).collect();
+    fn values(content: &Content, sizes: &[(usize, u64)]) -> Values {
+        let payload = Payload::of(content).expect("made");
+        Values::new(&payload.with_sizes(sizes.to_vec()), 7)
+    }
+
+    /// The ratio of a batch of 1 MB.
+    fn compressed(content: &Content, sizes: &[(usize, u64)]) -> f64 {
+        let (mut values, mut all) = (values(content, sizes), Vec::new());
+        while all.len() < 1_000_000 {
+            all.extend_from_slice(values.unmarked());
+        }
         let out = compress(Codec::Zstd, &all).expect("compresses");
         all.len() as f64 / out.len() as f64
     }
 
     #[test]
     fn values_compress_as_configured() {
-        assert!(compressed(&Payload::Random) < 1.05);
-        assert!(compressed(&Payload::Zero) > 100.0);
-        let four = compressed(&Payload::Compressible { ratio: 4.0 });
-        assert!((3.5..=4.5).contains(&four), "{four}");
+        assert!(compressed(&Content::Random, &[(10_000, 1)]) < 1.05);
+
+        // The stamp repeats, and is a larger share of a small value.
+        for bytes in [251, 1024, 10_000] {
+            assert!(compressed(&Content::Random, &[(bytes, 1)]) < 1.1, "{bytes}");
+            assert!(compressed(&Content::Zero, &[(bytes, 1)]) > 100.0, "{bytes}");
+        }
+        for sizes in [&[(1024, 1)][..], &[(10_000, 1)], &[(1024, 9), (10_000, 1)]] {
+            let four = compressed(&Content::Compressible { ratio: 4.0 }, sizes);
+            assert!((3.5..=4.5).contains(&four), "{sizes:?}: {four}");
+        }
     }
 
     #[test]
-    fn a_stamp_is_read_back_by_its_own_run_only() {
-        let mut values = Values::new(&Payload::Random, 100, 42).expect("made");
-        let value = values.next(123_456).to_vec();
-        assert_eq!(due_of(&value, 42), Some(123_456));
-        assert_eq!(due_of(&value, 43), None);
-        assert_eq!(due_of(b"short", 42), None);
+    fn sizes_come_by_their_weights() {
+        let mut values = values(&Content::Random, &[(16, 9), (500, 1)]);
+        let large = (0..10_000).filter(|_| values.unmarked().len() == 500);
+        assert!((900..1100).contains(&large.count()));
+    }
+
+    #[test]
+    fn a_pool_has_so_many_values() {
+        let mut values = Values::new(&Payload::pooled(0.5, 5), 7);
+        let distinct: BTreeSet<_> = (0..200).map(|_| values.unmarked().to_vec()).collect();
+        assert_eq!(distinct.len(), 5);
     }
 
     #[test]
     fn payloads_are_named() {
-        for text in ["random", "zero", "compressible:3.5", "file:/tmp/x"] {
-            assert_eq!(text.parse::<Payload>().expect("valid").to_string(), text);
+        for text in ["random", "zero", "compressible:3.5"] {
+            let payload = Payload::of(&text.parse().expect("valid"));
+            assert_eq!(payload.expect("made").to_string(), text);
         }
         for text in ["", "noise", "compressible:0", "file:"] {
-            assert!(text.parse::<Payload>().is_err(), "{text}");
+            assert!(text.parse::<Content>().is_err(), "{text}");
         }
     }
 
@@ -192,11 +325,11 @@ mod tests {
     fn a_file_is_cut_into_values() {
         let path = std::env::temp_dir().join(format!("highwater-payload-{}", std::process::id()));
         std::fs::write(&path, b"0123456789").expect("written");
-        let values = Values::new(&Payload::File(path.clone()), 20, 1);
+        let mut values = values(&Content::File(path.clone()), &[(21, 1)]);
         std::fs::remove_file(&path).expect("removed");
-        let mut values = values.expect("made");
-        assert_eq!(&values.next(0)[STAMP_BYTES..], b"6789");
-        let error = Values::new(&Payload::File(path), 20, 1).expect_err("gone");
+        assert_eq!(&values.unmarked()[STAMP_BYTES..], b"67890");
+        assert_eq!(&values.unmarked()[STAMP_BYTES..], b"78901");
+        let error = Payload::of(&Content::File(path)).expect_err("gone");
         assert!(error.contains("the payload file"), "{error}");
     }
 }

@@ -1,63 +1,106 @@
-//! When records are due: at a fixed rate from a start on, whatever the answers do.
+//! The due moments of some of an entry's producers, through the warm-up and all phases.
 //!
-//! Threads share a rate by taking turns: of `threads` threads, number `thread` has every
-//! `threads`-th record. A burst makes its records due at one moment, at the same rate on average.
-//! Owns no clock.
+//! The producers take the entry's records in turn. So the records of all schedules together are the same,
+//! however the producers are divided among threads and hosts. It owns no clock.
 
-/// The due moments of one thread.
+use std::ops::Range;
+
+use crate::pace::Pace;
+
+/// What a sender does next. `lane` is an index of the schedule's own producers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Next {
+    Record {
+        lane: usize,
+        due_ns: u64,
+    },
+    ClosedLoop {
+        during_ns: Range<u64>,
+        in_flight: usize,
+    },
+    End,
+}
+
 #[derive(Clone, Debug)]
 pub struct Schedule {
-    start_ns: u64,
-    rate_per_s: f64,
-    burst: u64,
-    thread: u64,
-    threads: u64,
-    taken: u64,
+    periods: Vec<(Range<u64>, Pace)>,
+    /// The numbers of its own producers within the entry, in ascending order.
+    turns: Vec<u64>,
+    /// How many producers the entry has.
+    lanes: u64,
+    period: usize,
+    /// Each own producer has had `round` records in this period, and those before `lane` one more.
+    round: u64,
+    lane: usize,
 }
 
 impl Schedule {
-    /// `rate_per_s` over all threads and `burst` records at a time, both more than zero.
-    pub fn new(
-        start_ns: u64,
-        rate_per_s: f64,
-        burst: u64,
-        (thread, threads): (u64, u64),
-    ) -> Schedule {
-        assert!(
-            rate_per_s > 0.0 && burst > 0,
-            "a rate and a burst are more than zero"
-        );
+    pub fn new(periods: Vec<(Range<u64>, Pace)>, turns: Vec<u64>, lanes: u64) -> Schedule {
+        assert!(turns.is_sorted() && turns.last().is_some_and(|it| *it < lanes));
         Schedule {
-            start_ns,
-            rate_per_s,
-            burst,
-            thread,
-            threads,
-            taken: 0,
+            periods,
+            turns,
+            lanes,
+            period: 0,
+            round: 0,
+            lane: 0,
         }
     }
 
-    /// When the next record is due.
-    pub fn next_due_ns(&self) -> u64 {
-        self.due_ns(self.taken)
+    /// It stays the same until [`Schedule::take`].
+    pub fn peek(&mut self) -> Next {
+        while let Some((during_ns, pace)) = self.periods.get(self.period) {
+            if let Pace::Closed { in_flight } = pace {
+                return Next::ClosedLoop {
+                    during_ns: during_ns.clone(),
+                    in_flight: *in_flight,
+                };
+            }
+
+            let index = self.round * self.lanes + self.turns[self.lane];
+            if let Some(after_ns) = pace.due_ns(index, during_ns.end - during_ns.start) {
+                return Next::Record {
+                    lane: self.lane,
+                    due_ns: during_ns.start + after_ns,
+                };
+            }
+            self.end_period();
+        }
+        Next::End
     }
 
-    /// Takes the next record.
+    /// Moves on from what [`Schedule::peek`] has returned.
     pub fn take(&mut self) {
-        self.taken += 1;
+        if self.periods[self.period].1.is_closed() {
+            return self.end_period();
+        }
+        self.lane += 1;
+        if self.lane == self.turns.len() {
+            (self.round, self.lane) = (self.round + 1, 0);
+        }
     }
 
-    /// Records that are due at `now_ns` and were not taken.
-    pub fn overdue(&self, now_ns: u64) -> u64 {
-        let elapsed_s = now_ns.saturating_sub(self.start_ns) as f64 / 1e9;
-        let all = (elapsed_s * self.rate_per_s) as u64;
-        (all / self.threads).saturating_sub(self.taken)
+    fn end_period(&mut self) {
+        (self.period, self.round, self.lane) = (self.period + 1, 0, 0);
     }
 
-    fn due_ns(&self, index: u64) -> u64 {
-        let bursts = index / self.burst * self.threads + self.thread;
-        let before = (bursts * self.burst) as f64;
-        self.start_ns + (before / self.rate_per_s * 1e9) as u64
+    /// The start of each period that is left, and how many of its records are due before `now_ns`.
+    pub fn overdue(&self, now_ns: u64) -> impl Iterator<Item = (u64, u64)> {
+        let own = self.turns.len() as u64;
+        let mut taken = self.round * own + self.lane as u64;
+
+        self.periods[self.period..]
+            .iter()
+            .map(move |(during_ns, pace)| {
+                let elapsed_ns = now_ns.saturating_sub(during_ns.start);
+                let all = pace.due_before(elapsed_ns, during_ns.end - during_ns.start);
+                let in_last_round = self.turns.partition_point(|it| *it < all % self.lanes);
+                let due = all / self.lanes * own + in_last_round as u64;
+                (
+                    during_ns.start,
+                    due.saturating_sub(std::mem::take(&mut taken)),
+                )
+            })
     }
 }
 
@@ -67,42 +110,50 @@ mod tests {
 
     const SECOND_NS: u64 = 1_000_000_000;
 
-    fn due_within(mut schedule: Schedule, until_ns: u64) -> Vec<u64> {
-        let mut due = Vec::new();
-        while schedule.next_due_ns() < until_ns {
-            due.push(schedule.next_due_ns());
+    fn schedule(turns: &[u64], lanes: u64) -> Schedule {
+        let periods = vec![
+            (0..SECOND_NS, Pace::steady(100.0, 7)),
+            (SECOND_NS..2 * SECOND_NS, Pace::Idle),
+            (2 * SECOND_NS..3 * SECOND_NS, Pace::ramp(0.0, 200.0)),
+        ];
+        Schedule::new(periods, turns.to_vec(), lanes)
+    }
+
+    fn moments(mut schedule: Schedule) -> Vec<u64> {
+        let mut moments = Vec::new();
+        while let Next::Record { due_ns, .. } = schedule.peek() {
+            moments.push(due_ns);
             schedule.take();
         }
-        due
+        moments
     }
 
     #[test]
-    fn threads_share_a_rate_without_a_gap() {
-        let mut due: Vec<u64> = (0..3)
-            .flat_map(|thread| due_within(Schedule::new(5, 900.0, 1, (thread, 3)), 5 + SECOND_NS))
-            .collect();
-        due.sort_unstable();
-        assert_eq!(due.len(), 900);
-        let gaps = due.windows(2).map(|pair| pair[1] - pair[0]);
-        assert!(
-            gaps.into_iter()
-                .all(|gap| (1_111_110..=1_111_112).contains(&gap))
-        );
-    }
+    fn any_division_of_the_producers_has_the_same_records() {
+        let whole = moments(schedule(&[0], 1));
+        assert_eq!(whole.len(), 105 + 100);
 
-    #[test]
-    fn a_burst_is_due_at_one_moment_and_the_rate_stays() {
-        let due = due_within(Schedule::new(0, 1000.0, 50, (0, 1)), SECOND_NS);
-        assert_eq!(due.len(), 1000);
-        assert!(due[..50].iter().all(|at| *at == 0));
-        assert_eq!(due[50], 50_000_000);
+        let mut parts = [
+            moments(schedule(&[0, 3, 4], 5)),
+            moments(schedule(&[1, 2], 5)),
+        ]
+        .concat();
+        parts.sort_unstable();
+        assert_eq!(parts, whole);
     }
 
     #[test]
     fn what_is_not_taken_is_overdue() {
-        let mut schedule = Schedule::new(0, 1000.0, 1, (0, 2));
-        assert_eq!(schedule.overdue(SECOND_NS), 500);
-        (0..100).for_each(|_| schedule.take());
-        assert_eq!(schedule.overdue(SECOND_NS), 400);
+        let mut schedule = schedule(&[1, 2], 5);
+        let all = moments(schedule.clone());
+        for taken in 0..all.len() {
+            schedule.peek();
+            for now_ns in [SECOND_NS / 2, 2_600_000_000, u64::MAX] {
+                let expected = all[taken..].iter().filter(|it| **it < now_ns).count();
+                let overdue: u64 = schedule.overdue(now_ns).map(|(_, count)| count).sum();
+                assert_eq!(overdue, expected as u64, "after {taken}, at {now_ns}");
+            }
+            schedule.take();
+        }
     }
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use highwater_bench_report::model::Stages;
 use highwater_client::producer::StageTimes;
+use serde::{Deserialize, Serialize};
 
 /// By latency, in 16 steps per doubling: the number of batches, and the sums of their latency and their
 /// stages.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StageSums(BTreeMap<u32, [f64; 5]>);
 
 fn add(sums: &mut [f64; 5], more: [f64; 5]) {

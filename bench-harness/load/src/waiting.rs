@@ -1,4 +1,4 @@
-//! The records of one producer that have no response yet.
+//! The records of one producer that have no response yet, and those that brokers have acknowledged.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -10,23 +10,38 @@ use highwater_client::producer::{Delivery, StageTimes};
 
 use crate::clock::now_ns;
 use crate::recorder::Recorder;
+use crate::sequences::Sequences;
 
 /// A record that the producer has taken.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub struct Sent {
     pub due_ns: u64,
     pub bytes: u64,
+    /// That of its stamp.
+    pub sequence: u64,
 }
 
-/// The due moments of records that are not settled, by token.
+/// What one partition has acknowledged.
+#[derive(Clone, Default)]
+struct Acknowledged {
+    sequences: Sequences,
+    last_ns: u64,
+}
+
 #[derive(Default)]
 pub struct Waiting {
     due: RefCell<Due>,
+    /// Until it is set, records count nowhere.
     pub recorder: RefCell<Option<Rc<RefCell<Recorder>>>>,
     pub outstanding: Cell<usize>,
+    /// When the first record was due that has failed since the last success.
+    failing_since_ns: Cell<Option<u64>>,
+    /// By partition.
+    acknowledged: RefCell<Vec<Acknowledged>>,
     waker: RefCell<Option<Waker>>,
 }
 
+/// The records that are not settled, by token.
 #[derive(Default)]
 struct Due {
     first_token: u64,
@@ -66,7 +81,39 @@ impl Waiting {
     /// Counts a record as failed.
     pub fn failed(&self, due_ns: u64, why: &str) {
         if let Some(recorder) = self.recorder.borrow().as_ref() {
-            recorder.borrow_mut().failed(due_ns, 1, why);
+            let since_ns = self.failing_since_ns.get().unwrap_or(due_ns).min(due_ns);
+            self.failing_since_ns.set(Some(since_ns));
+            let mut recorder = recorder.borrow_mut();
+            recorder.failed(due_ns, 1, why);
+            recorder.waited_in_vain(since_ns, now_ns());
+        }
+    }
+
+    /// Counts records of one partition as stored. The stage times are those of their batch.
+    pub fn succeeded(
+        &self,
+        partition: i32,
+        records: impl Iterator<Item = Sent>,
+        mut times: Option<StageTimes>,
+    ) {
+        let recorder = self.recorder.borrow();
+        let Some(mut recorder) = recorder.as_ref().map(|it| it.borrow_mut()) else {
+            return;
+        };
+        let mut all = self.acknowledged.borrow_mut();
+        if all.len() <= partition as usize {
+            all.resize(partition as usize + 1, Acknowledged::default());
+        }
+        let (acknowledged, now) = (&mut all[partition as usize], now_ns());
+
+        self.failing_since_ns.set(None);
+        let moved_ns = std::mem::replace(&mut acknowledged.last_ns, now);
+        for sent in records {
+            acknowledged.sequences.insert(sent.sequence);
+            recorder.succeeded(sent.due_ns, moved_ns, now, sent.bytes);
+            if let Some(times) = times.take() {
+                recorder.timed(sent.due_ns, now, times);
+            }
         }
     }
 
@@ -77,29 +124,27 @@ impl Waiting {
         }
     }
 
-    pub fn settle(&self, delivery: &Delivery, mut times: Option<StageTimes>) {
-        let now = now_ns();
-        let recorder = self.recorder.borrow();
-        let mut recorder = recorder.as_ref().map(|one| one.borrow_mut());
-        for token in &delivery.tokens {
-            let Some(Sent { due_ns, bytes }) = self.due.borrow_mut().take(*token) else {
-                continue;
-            };
-            self.outstanding.set(self.outstanding.get() - 1);
-            match (&mut recorder, &delivery.outcome) {
-                (Some(recorder), Ok(_)) => {
-                    recorder.succeeded(due_ns, now, bytes);
-                    if let Some(times) = times.take() {
-                        recorder.timed(due_ns, now, times);
-                    }
-                }
-                (Some(recorder), Err(error)) => recorder.failed(due_ns, 1, &error.to_string()),
-                (None, _) => {}
+    pub fn settle(&self, delivery: &Delivery, times: Option<StageTimes>) {
+        let mut due = self.due.borrow_mut();
+        let records = delivery.tokens.iter().filter_map(|token| due.take(*token));
+        let records = records.inspect(|_| self.outstanding.update(|count| count - 1));
+        match &delivery.outcome {
+            Ok(_) => self.succeeded(delivery.partition, records, times),
+            Err(error) => {
+                let why = error.to_string();
+                records.for_each(|sent| self.failed(sent.due_ns, &why));
             }
         }
+
         if let Some(waker) = self.waker.borrow_mut().take() {
             waker.wake();
         }
+    }
+
+    /// Each partition that has acknowledged a record, with the sequences.
+    pub fn take_acknowledged(&self) -> impl Iterator<Item = (i32, Sequences)> + use<> {
+        let all = self.acknowledged.take().into_iter().map(|it| it.sequences);
+        (0..).zip(all).filter(|(_, sequences)| sequences.runs() > 0)
     }
 
     /// Waits until fewer than `count` are outstanding.

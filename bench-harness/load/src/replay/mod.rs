@@ -22,12 +22,17 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use self::sender::{Ended, Piece, Sender};
 use self::source::Source;
-use crate::arguments::CommonArguments;
+use crate::arguments::{SharedArguments, TargetArguments};
 use crate::clock::wall_ns;
+use crate::intervals::Intervals;
 use crate::progress::Shown;
-use crate::recorder::SeriesKind;
-use crate::reporting::{add_warnings, machine, read_baseline, require_delivery, settings_of, show};
-use crate::worker::{connect_to, in_words, no_timer};
+use crate::reporting::{add_warnings, machine, read_baseline, show};
+use crate::topic::removal;
+use crate::verdict::undelivered;
+use crate::worker::{connect, no_runtime, no_timer};
+use crate::workload::PRODUCE;
+use crate::workload::describe::{Rows, lower};
+use highwater_client::Config;
 
 /// Seconds of progress that wait to be shown.
 const PIECES_MAX: usize = 16;
@@ -43,7 +48,9 @@ Keys, values, headers and partitions are kept, and aborted records are left out.
 with a report.")]
 pub struct ReplayArguments {
     #[command(flatten)]
-    common: CommonArguments,
+    shared: SharedArguments,
+    #[command(flatten)]
+    target: TargetArguments,
     /// Send each topic to its own target, whose name begins with this. It may be empty for another cluster.
     #[arg(long, value_name = "PREFIX", conflicts_with = "topic")]
     topic_prefix: Option<String>,
@@ -100,37 +107,27 @@ struct SourceArguments {
 
 impl ReplayArguments {
     fn settings(&self, topic: &str) -> Vec<Setting> {
+        let mut rows = Rows::default();
         let file = self.source.file.as_ref().map(|it| it.display().to_string());
-        settings_of(&[
-            (
-                "source",
-                file.unwrap_or_else(|| self.source.source_topic.join(", ")),
-            ),
-            ("speed", self.speed.to_string()),
-            (
-                "time header",
-                self.timing.time_header.clone().unwrap_or_default(),
-            ),
-            (
-                "longest gap",
-                self.timing
-                    .max_gap
-                    .map(|it| format!("{it:?}"))
-                    .unwrap_or_default(),
-            ),
-            ("acks", format!("{:?}", self.common.acks).to_lowercase()),
-            (
-                "compression",
-                format!("{:?}", self.common.compression).to_lowercase(),
-            ),
-            ("linger", format!("{} us", self.common.linger_us)),
-            ("topic", topic.to_owned()),
-        ])
+        rows.add(
+            "source",
+            file.unwrap_or_else(|| self.source.source_topic.join(", ")),
+        );
+        rows.add("speed", self.speed);
+        rows.add_some("time header", self.timing.time_header.as_ref());
+        rows.add_some("longest gap", self.timing.max_gap.map(lower));
+
+        rows.add("acks", lower(self.target.acks));
+        rows.add("compression", lower(self.target.compression));
+        rows.add("linger", format!("{} us", self.target.linger_us));
+        let is_named = self.target.topic.is_some() || self.topic_prefix.is_some();
+        rows.add("topic", if is_named { topic } else { "temporary" });
+        rows.settings
     }
 }
 
 /// Lowers this thread's priority, and keeps it off the sender's CPU unless there is no other.
-fn yield_to_sender(flags: &CommonArguments) {
+fn yield_to_sender(flags: &SharedArguments) {
     let _ = rustix::process::nice(NICENESS);
     if let (Some(core @ ..CpuSet::MAX_CPU), Ok(mut cpus)) =
         (flags.first_core, sched_getaffinity(None))
@@ -143,46 +140,37 @@ fn yield_to_sender(flags: &CommonArguments) {
 /// The work of the sending thread.
 async fn send(
     arguments: &ReplayArguments,
-    names: &[String],
+    (admin, names): (&Config, &[String]),
     source: Source,
     pieces: SyncSender<Piece>,
+    temporary: &mut Vec<String>,
 ) -> Result<(Broker, Ended), String> {
-    let flags = &arguments.common;
-    if let Some(id) = flags.first_core {
-        if !core_affinity::set_for_current(core_affinity::CoreId { id }) {
-            return Err(format!("the sender cannot be pinned to CPU {id}"));
-        }
-        if flags.busy_poll {
-            highwater_client::driver::on_monoio::poll_busily(id)
-                .map_err(|error| format!("--busy-poll: {error}"))?;
-        }
-    }
-    let (bootstrap, security) = flags.connect.target().map_err(in_words)?;
-    let client = connect_to(&bootstrap, &security).await?;
-    let interrupt = Interrupt::catch().map_err(|it| it.to_string())?;
-    targets::prepare(&client, arguments, &source, names).await?;
-    let ended = Sender::new(&client, arguments, names, pieces)
-        .run(source, &interrupt)
-        .await;
-    targets::tidy_up(&client, arguments, names).await;
-    let brokers = client.with_metadata(|it| it.brokers().count());
-    Ok((
-        Broker {
-            bootstrap,
-            software: flags.broker_name.clone(),
-            brokers,
-        },
-        ended.map_err(no_timer)?,
-    ))
+    let cpus = arguments.shared.cpus();
+    cpus.pin(0)?;
+    cpus.poll_busily(0)?;
+    let client = connect(admin).await?;
+    let interrupt = Interrupt::catch()
+        .and_then(Interrupt::or_hang_up)
+        .map_err(|it| it.to_string())?;
+    targets::prepare(&client, arguments, &source, names, temporary).await?;
+
+    let sender = Sender::new(&client, arguments, names, pieces);
+    let ended = sender.run(source, &interrupt).await.map_err(no_timer)?;
+    let broker = Broker {
+        bootstrap: admin.bootstrap_servers.clone(),
+        software: arguments.shared.broker_name.clone(),
+        brokers: client.with_metadata(|it| it.brokers().count()),
+    };
+    Ok((broker, ended))
 }
 
 /// Prints the report, also if the replay has ended early.
 pub fn run(arguments: &ReplayArguments) -> Result<(), CommandError> {
-    let flags = &arguments.common;
+    let flags = &arguments.shared;
     let baseline = flags
         .baseline
         .as_deref()
-        .map(|it| read_baseline(it, &[SeriesKind::Produce]))
+        .map(|it| read_baseline(it, &[PRODUCE]))
         .transpose()
         .map_err(CommandError::Usage)?;
     let source = Source::open(arguments)?;
@@ -190,18 +178,26 @@ pub fn run(arguments: &ReplayArguments) -> Result<(), CommandError> {
     let names = targets::names(arguments, &source, started_ms)?;
     let (reporter, pieces) = sync_channel(PIECES_MAX);
     let machine = machine(started_ms as i64, 1);
-    let mut intervals = periods::Intervals::default();
+    let mut intervals = Intervals::default();
+    let admin = flags.admin(None).map_err(CommandError::Failed)?;
+    let mut temporary = Vec::new();
     let sent = std::thread::scope(|scope| {
-        let sender = scope.spawn(|| block_on(send(arguments, &names, source, reporter)));
+        let sender = scope.spawn(|| {
+            block_on(send(
+                arguments,
+                (&admin, &names),
+                source,
+                reporter,
+                &mut temporary,
+            ))
+        });
         yield_to_sender(flags);
-        let mut shown = Shown::new(flags.quiet);
+        let mut shown = Shown::new(flags.quiet, None);
         for piece in pieces {
-            let interval = piece.tally.interval(
-                SeriesKind::Produce,
-                piece.start_s,
-                piece.length_s,
-                piece.overdue,
-            );
+            let interval =
+                piece
+                    .tally
+                    .interval(PRODUCE, piece.start_s, piece.length_s, piece.overdue);
             shown.take_endless(&interval);
             intervals.push(interval);
         }
@@ -209,8 +205,9 @@ pub fn run(arguments: &ReplayArguments) -> Result<(), CommandError> {
         sender
             .join()
             .expect("the sender does not panic")
-            .map_err(|error| format!("cannot start a runtime: {error}"))?
+            .map_err(no_runtime)?
     });
+    removal::remove(&admin, &temporary);
     let (
         broker,
         Ended {
@@ -232,5 +229,6 @@ pub fn run(arguments: &ReplayArguments) -> Result<(), CommandError> {
     };
     add_warnings(&mut report, seen, flags);
     show(&report, flags).map_err(CommandError::Failed)?;
-    outcome.and_then(|()| require_delivery(&report).map_err(CommandError::Failed))
+    let failed = report.runs[0].series.iter().find(|it| it.errors > 0);
+    outcome.and(failed.map_or(Ok(()), |it| Err(CommandError::Failed(undelivered(it)))))
 }

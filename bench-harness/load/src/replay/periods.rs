@@ -1,29 +1,9 @@
-//! The course of a replay in a bounded number of periods, whose length doubles whenever they are too many.
+//! The load that a replay offers, in a bounded number of periods, whose length doubles whenever they are
+//! too many.
 
-use highwater_bench_report::Interval;
 use highwater_bench_report::model::{BURST_WINDOWS_MS, Offered};
 
-const PERIODS_MAX: usize = 1024;
-
-/// The latencies over time.
-#[derive(Default)]
-pub struct Intervals {
-    pub all: Vec<Interval>,
-    doublings: u32,
-}
-
-impl Intervals {
-    pub fn push(&mut self, interval: Interval) {
-        self.doublings += u32::from(self.all.len() == PERIODS_MAX);
-        self.all.push(interval);
-        let period = |it: &Interval| it.start_s as u64 >> self.doublings;
-        self.all.dedup_by(|next, it| {
-            (period(next) == period(it))
-                .then(|| it.absorb(next))
-                .is_some()
-        });
-    }
-}
+use crate::intervals::PERIODS_MAX;
 
 /// Counts records by the moment at which they are due.
 #[derive(Default)]
@@ -94,23 +74,9 @@ mod tests {
     #[test]
     fn a_day_keeps_its_records_and_its_burst_in_few_periods() {
         let mut bursts = Bursts::default();
-        let mut intervals = Intervals::default();
-        let second = crate::recorder::Tally::new().interval(
-            crate::recorder::SeriesKind::Produce,
-            0.0,
-            1.0,
-            0,
-        );
         for at in 0..86_400 {
             for number in 0..if at == 5000 { 50 } else { 1 } {
                 bursts.count(at * 1_000_000_000 + number * 500_000);
-            }
-            if at < 3000 {
-                intervals.push(Interval {
-                    start_s: at as f64,
-                    records: 1,
-                    ..second.clone()
-                });
             }
         }
         assert_eq!((bursts.period_s(), bursts.offered.len()), (128, 675));
@@ -121,10 +87,6 @@ mod tests {
                 records: 177,
                 peaks_per_s: [2000, 2000, 500, 50]
             }
-        );
-        assert_eq!(
-            Vec::from_iter(intervals.all.iter().map(|it| it.records)),
-            [4; 750]
         );
     }
 }

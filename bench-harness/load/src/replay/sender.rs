@@ -3,34 +3,28 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::mpsc::SyncSender;
-use std::time::Duration;
 
-use hdrhistogram::Histogram;
+use highwater_bench_report::Run;
 use highwater_bench_report::model::Replay;
 use highwater_bench_report::warnings::Seen;
-use highwater_bench_report::{Latency, Run};
 use highwater_cli_base::CommandError;
 use highwater_cli_base::interrupt::Interrupt;
-use highwater_cli_base::timeline::Timed;
+use highwater_cli_base::timeline::{ANY_PARTITION, Timed};
 use highwater_client::driver::on_monoio::{Client, ProducerHandle};
-use highwater_client::producer::ProducerSettings;
 use highwater_client::{ClientError, RecordToSend};
 
 use super::periods::Bursts;
 use super::source::{Chunk, Source};
-use crate::clock::{Alarm, now_ns, thread_cpu_ns, thread_waited_ns};
-use crate::plan::ns_of;
-use crate::producers::{FULL_NS, TURN_RECORDS};
-use crate::recorder::{PIECE_NS, Recorder, SeriesKind, Tally};
+use crate::clock::{Alarm, now_ns, ns_of, thread_cpu_ns, thread_waited_ns};
+use crate::producers::{FULL_NS, TURN_RECORDS, YIELD_NS};
+use crate::recorder::{Durations, PIECE_NS, Recorder, Tally};
 use crate::replay::ReplayArguments;
+use crate::timetable::SLEEP_NS_MAX;
 use crate::waiting::{Sent, Waiting};
+use crate::workload::{DRAIN_S, PRODUCE};
 
 /// Between the start and the first record, for the producer's connections.
 const LEAD_NS: u64 = 100_000_000;
-/// The longest sleep, so that Ctrl-C is noticed.
-const SLEEP_NS_MAX: u64 = 100_000_000;
-/// The shortest one that surely lets the producer's task and its sockets run.
-const YIELD_NS: u64 = 2_000;
 
 /// The responses of about one second.
 pub struct Piece {
@@ -61,8 +55,8 @@ pub struct Sender<'a> {
     is_starved: bool,
     source_stalls: u64,
     bursts: Bursts,
-    lateness: Histogram<u64>,
-    gap_error: Histogram<u64>,
+    lateness: Durations,
+    gap_error: Durations,
     last_lateness_ns: Option<u64>,
 }
 
@@ -73,13 +67,9 @@ impl<'a> Sender<'a> {
         targets: &'a [String],
         pieces: SyncSender<Piece>,
     ) -> Sender<'a> {
-        let flags = &arguments.common;
-        let mut settings = ProducerSettings::default();
-        settings.acks = flags.acks.acks();
-        settings.codec = flags.compression.codec();
+        let mut settings = arguments.target.producer_settings();
         settings.record_bytes_max = Some(settings.buffer_bytes_max / 2);
-        settings.linger = Duration::from_micros(flags.linger_us.into());
-        let recorder = Rc::new(RefCell::new(Recorder::new(0..u64::MAX)));
+        let recorder = Rc::new(RefCell::new(Recorder::new(&[0, u64::MAX])));
         let waiting = Rc::new(Waiting::default());
         waiting.recorder.replace(Some(Rc::clone(&recorder)));
         let settled = Rc::clone(&waiting);
@@ -100,8 +90,8 @@ impl<'a> Sender<'a> {
             is_starved: false,
             source_stalls: 0,
             bursts: Bursts::default(),
-            lateness: Tally::new().latency,
-            gap_error: Tally::new().latency,
+            lateness: Durations::default(),
+            gap_error: Durations::default(),
             last_lateness_ns: None,
         }
     }
@@ -118,7 +108,7 @@ impl<'a> Sender<'a> {
                     .map(|(name, value)| (name.as_str(), value.as_deref())),
             ),
             timestamp: self.arguments.keep_timestamps.then_some(it.timestamp),
-            partition: Some(timed.partition),
+            partition: Some(timed.partition).filter(|it| *it != ANY_PARTITION),
         };
         let due_ns = self.start_ns + timed.due_ns;
         let bytes = [record.key, record.value]
@@ -126,8 +116,14 @@ impl<'a> Sender<'a> {
             .flatten()
             .map(|it| it.len() as u64)
             .sum();
+        // A replayed record has no stamp.
+        let sent = Sent {
+            due_ns,
+            bytes,
+            sequence: 0,
+        };
         match self.producer.try_send(&self.targets[topic], &record) {
-            Ok(token) => self.waiting.add(token, Sent { due_ns, bytes }),
+            Ok(token) => self.waiting.add(token, sent),
             Err(ClientError::BufferFull { .. }) => return false,
             Err(error) => self.waiting.failed(due_ns, &error.to_string()),
         }
@@ -159,9 +155,9 @@ impl<'a> Sender<'a> {
                 return Some(now + FULL_NS);
             }
             self.bursts.count(timed.due_ns);
-            self.lateness.saturating_record(late_ns);
+            self.lateness.record(late_ns);
             if let Some(last_ns) = self.last_lateness_ns.replace(late_ns) {
-                self.gap_error.saturating_record(late_ns.abs_diff(last_ns));
+                self.gap_error.record(late_ns.abs_diff(last_ns));
             }
             self.chunk.records.pop_front();
         }
@@ -219,25 +215,32 @@ impl<'a> Sender<'a> {
                 Some(wake_ns) => self.sleep(&mut alarm, wake_ns).await?,
             }
         };
-        let drained_ns = now_ns() + ns_of(self.arguments.common.drain_seconds);
+        let drained_ns = now_ns() + ns_of(self.arguments.shared.drain_seconds.unwrap_or(DRAIN_S));
         while self.waiting.outstanding.get() > 0 && now_ns() < drained_ns {
             self.sleep(&mut alarm, now_ns() + FULL_NS).await?;
         }
         self.waiting.abandon();
         self.end_piece(now_ns());
         let measured_s = (self.piece_start_ns - self.start_ns) as f64 / 1e9;
-        let (total, examples) = self.recorder.replace(Recorder::new(0..0)).into_total();
+        let totals = std::mem::take(&mut self.recorder.borrow_mut().totals);
         let run = Run {
             label: "replay".into(),
-            rate_target_per_s: Some(self.lateness.len() as f64 / self.bursts.seconds()),
+            rate_target_per_s: Some(self.lateness.count() as f64 / self.bursts.seconds()),
             warm_up_s: 0.0,
             measured_s,
-            series: vec![total.series(SeriesKind::Produce, &examples, measured_s)],
+            series: vec![
+                totals
+                    .of_all_phases()
+                    .series(PRODUCE, &totals.examples, measured_s),
+            ],
             intervals: Vec::new(),
+            phases: Vec::new(),
+            clock_error_us: None,
+            verdicts: Vec::new(),
             client_cpu_share: (thread_cpu_ns() - cpu_ns) as f64 / 1e9 / measured_s,
             replay: Some(Replay {
-                lateness: Latency::of(&self.lateness),
-                gap_error: Latency::of(&self.gap_error),
+                lateness: self.lateness.summary(),
+                gap_error: self.gap_error.summary(),
                 out_of_order: self.chunk.out_of_order,
                 untimed: self.chunk.untimed,
                 source_stalls: self.source_stalls,

@@ -58,7 +58,7 @@ async fn timeline(arguments: &ReplayArguments) -> Result<(Timeline, Option<Strin
         source.source_profile,
         source.source_command_config,
     ) {
-        (None, None, None) => arguments.common.connect.clone(),
+        (None, None, None) => arguments.shared.connect.clone(),
         (bootstrap_server, profile, command_config) => Connect {
             bootstrap_server,
             profile,
@@ -141,7 +141,7 @@ impl Source {
         let (opened, source) = sync_channel(1);
         let failed = |error| CommandError::Failed(format!("cannot start the reader: {error}"));
         let reader = move || {
-            super::yield_to_sender(&arguments.common);
+            super::yield_to_sender(&arguments.shared);
             if let Err(error) = on_tokio::block_on(read(&arguments, &opened))
                 .map_err(failed)
                 .flatten()

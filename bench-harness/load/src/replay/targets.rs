@@ -8,7 +8,6 @@ use highwater_client::driver::on_monoio::Client;
 
 use super::ReplayArguments;
 use super::source::Source;
-use crate::reporting::print_line;
 use crate::topic;
 use crate::worker::in_words;
 
@@ -19,7 +18,7 @@ pub fn names(
     started_ms: u64,
 ) -> Result<Vec<String>, CommandError> {
     let name = |(index, (own, _)): (usize, &(String, i32))| match (
-        &arguments.common.topic,
+        &arguments.target.topic,
         &arguments.topic_prefix,
     ) {
         (Some(topic), _) => Ok(topic.clone()),
@@ -37,12 +36,14 @@ pub fn listed(names: &[String]) -> String {
     Vec::from_iter(BTreeSet::from_iter(names.iter().map(String::as_str))).join(", ")
 }
 
-/// Creates the targets unless they exist, and connects to their leaders.
+/// Creates the targets unless they exist, and connects to their leaders. It adds those that the user has
+/// not named to `temporary`.
 pub async fn prepare(
     client: &Client,
     arguments: &ReplayArguments,
     source: &Source,
     names: &[String],
+    temporary: &mut Vec<String>,
 ) -> Result<(), String> {
     if let Some(name) = names
         .iter()
@@ -63,10 +64,14 @@ pub async fn prepare(
         let wanted = CreateTopic {
             name: name.clone(),
             partitions: needed,
-            replication_factor: arguments.common.replication_factor,
-            configs: arguments.common.topic_configs.clone(),
+            replication_factor: arguments.target.replication_factor,
+            configs: arguments.target.topic_configs.clone(),
         };
-        let partitions = topic::ensure(client, &wanted).await?;
+        let is_named = arguments.target.topic.is_some() || arguments.topic_prefix.is_some();
+        if topic::ensure(client, &wanted).await? && !is_named {
+            temporary.push(name.clone());
+        }
+        let partitions = client.topic_partitions(name).await.map_err(in_words)?;
         if partitions < needed {
             return Err(format!(
                 "the source has {needed} partitions, but {name} has {partitions}; add some, or name a new \
@@ -79,18 +84,4 @@ pub async fn prepare(
             .map_err(in_words)?;
     }
     Ok(())
-}
-
-/// Deletes the targets, unless the user has named them.
-pub async fn tidy_up(client: &Client, arguments: &ReplayArguments, names: &[String]) {
-    if arguments.common.topic.is_some() || arguments.topic_prefix.is_some() {
-        return;
-    }
-    for name in names {
-        if let Err(why) = topic::remove(client, name).await {
-            print_line(&format!(
-                "highwater: the topic {name} is still there: {why}"
-            ));
-        }
-    }
 }
