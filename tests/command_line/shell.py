@@ -26,6 +26,8 @@ class Shell:
             "HOME": str(directory),
             "HIGHWATER_BOOTSTRAP_SERVER": address,
         }
+        if mutant := os.environ.get("HIGHWATER_MUTANT"):
+            self.environment["HIGHWATER_MUTANT"] = mutant
 
     def start(self, line, **streams):
         """A line that goes on beside the test, in a process group of its own."""

@@ -6,6 +6,7 @@ import pytest
 
 from command_line.shell import Shell, ended, on_a_node
 from kit.transactions import Producer
+from kit.waiting import until
 
 pytestmark = pytest.mark.middle
 
@@ -26,7 +27,7 @@ def ends(shell: Shell, topic: str) -> list[int]:
 
 
 def commit_first(shell: Shell, address: str) -> Producer:
-    shell.run("highwater topic create old new -p 1")
+    shell.run("highwater topic create old new other -p 1")
     producer = Producer(address, "writer", "old", is_v2=True)
     assert (producer.init(), producer.send("first"), producer.end(True)) == (0, 0, 0)
     return producer
@@ -54,11 +55,11 @@ def test_an_open_transaction_is_reported_and_awaited(args: Namespace) -> None:
         assert "old-0 has an open transaction at offset 2" in warnings, warnings
         assert "new-0 ends at offset 1, but the original was read up to 2" in warnings, warnings
         assert values(shell, "new") == ["first"]
-        waiting = shell.start(copy("-o 1:end", "new"))
-        assert b"the copy waits" in waiting.stderr.readline()
+        waiting = shell.start(copy("-o 0:end --timeout 50s", "other"))
+        until(lambda: ends(shell, "other") == [1], "the copy has reached the transaction")
         assert producer.end(True) == 0
         ended(waiting)
-        assert values(shell, "new") == ["first", "open"]
+        assert values(shell, "other") == ["first", "open"]
 
 
 def test_an_emptied_partition_keeps_its_end(args: Namespace) -> None:

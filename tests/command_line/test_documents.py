@@ -85,6 +85,7 @@ cluster resume 3
 debug bundle
 partition elect-leaders
 partition recover
+partition accept-loss b
 log scrub
 profile create p -b 127.0.0.1:1
 profile create q -b 127.0.0.1:2

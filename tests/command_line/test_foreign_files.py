@@ -95,3 +95,19 @@ def test_a_plan_of_kafka_moves_all_of_its_partitions_or_none(args: Namespace) ->
         shell.run("highwater partition move --reassignment-json-file unix")
         after = shell.json("highwater topic describe t")["partitions"]
         assert [it["replicas"] for it in after] == [[3, 1], [2, 3]], after
+
+
+def test_a_file_with_a_schema_is_read_like_standard_input(args: Namespace) -> None:
+    with on_a_node(args) as (shell, _):
+        files = {
+            "tick.avsc": '/* Version 2 */\n{"type": "record", "name": "Tick", // One field.\n'
+                         ' "fields": [{"name": "n", "type": "long"}]}',
+            "lines.jsonl": '{"n": 1}\r\n\r\n{"n": 2}\r\n',
+            "indented.json": '{\n  "n": 3\n}\n',
+        }
+        for name, text in files.items():
+            (shell.directory / name).write_text(text)
+        shell.run("highwater topic create t -p 1")
+        shell.run("highwater produce t lines.jsonl indented.json --value-schema tick.avsc@none")
+        out = shell.output("highwater consume t -o :end --value-schema tick.avsc")
+        assert out.split() == ['{"n":1}', '{"n":2}', '{"n":3}']

@@ -135,13 +135,16 @@ def reading_to_the_end(command):
     assert (state["state"], state["members"]) == ("Empty", 0), state
 
 
-def a_member_that_printed_nothing_commits_nothing(command):
+def a_member_that_printed_nothing_commits_its_start(command):
     member = command.member("curious", start=())
     until(lambda: [len(p) for p in command.members("curious").values()] == [4], "it has all")
+
+    def lags():
+        return [row["lag"] for row in command.json("group describe curious")]
+
+    until(lambda: lags() == [0] * PARTITIONS, "it has committed the end of each partition")
     stop(member)
-    words = f"consume {TOPIC} --group curious --from-beginning --exit-at-end"
-    lines = command.run(words).splitlines()
-    assert len(lines) == RECORDS * 10 + 10, f"{len(lines)} records came"
+    assert lags() == [0] * PARTITIONS
     command.run("group delete curious --yes")
 
 
@@ -242,7 +245,7 @@ def test_group_commands(args, directory):
 
         without_groups(command)
         reading_to_the_end(command)
-        a_member_that_printed_nothing_commits_nothing(command)
+        a_member_that_printed_nothing_commits_its_start(command)
         members_come_and_go(command)
         a_static_member_crashes(command)
         resets(command, directory)

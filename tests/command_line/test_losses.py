@@ -101,7 +101,8 @@ def test_an_abort_counts_its_records(args):
     with on_a_node(args, SMALL) as (shell, _):
         shell.run("highwater topic create t -p 1; seq 5 | highwater produce t")
         shell.start("(seq 7; sleep 60) | highwater produce t --transactional-id open")
-        until(lambda: len(read(shell, "t")) == 12, "the transaction has its records")
+        every = "highwater consume t -o :end --isolation-level read_uncommitted"
+        until(lambda: len(shell.output(every).split()) == 12, "the transaction has its records")
         said = shell.run("highwater transaction abort open --dry-run")[1]
         assert "up to 7 records in 1 partition" in said, said
 

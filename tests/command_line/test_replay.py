@@ -52,10 +52,12 @@ def test_a_topic_and_its_saved_files_are_replayed_whole(args: Namespace, directo
         expected = contents(source, "day")
         commands.output(args.binary, "produce", "day", "--json", "--transactional-id=aborted",
                         stdin='{"value": "v"} ?', address=source.address, code=1)
-        assert len(contents(source, "day")) == RECORDS + 1
+        every = command(source, "consume", "day", "-o:end", "--isolation-level=read_uncommitted",
+                        "-f%o\n")
+        assert len(every.split()) == RECORDS + 1
         flags = {"day": ["--source-topic=day", f"--source-bootstrap-server={source.address}"]}
         for form in ("raw", "json"):
-            words = f"consume day -o :end --{form} --isolation-level=read_committed"
+            words = f"consume day -o :end --{form}"
             (directory / form).write_bytes(
                 subprocess.check_output([args.binary, *words.split(), "-b", source.address]))
             flags[form] = [f"--file={directory / form}"]

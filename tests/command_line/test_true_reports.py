@@ -6,7 +6,7 @@ from argparse import Namespace
 
 import pytest
 
-from command_line.shell import Shell, on_a_cluster, on_a_node
+from command_line.shell import Shell, ended, on_a_cluster, on_a_node
 from kit import kafka, messages, operations
 from kit.transactions import Producer, stable
 from kit.waiting import until
@@ -34,11 +34,13 @@ def test_a_tail_counts_neither_markers_nor_aborted_records(args: Namespace) -> N
         producer = write_transactions(shell, broker.address, "a", "b", "x1", "c", "x2", "x3")
         assert producer.send("open") == 0
         for level, visible in (("committed", "a b c"), ("uncommitted", "a b x1 c x2 x3 open")):
-            for count in (1, 2, 3, 5, 100):
-                line = f"highwater consume t --tail {count} --isolation-level read_{level}"
-                assert shell.output(line).split() == visible.split()[-count:], line
-        assert shell.output("highwater consume t --tail 2 --follow -n 2").split() == ["x3", "open"]
-        assert shell.output("highwater consume t -o -2:end").split() == ["open"]
+            line = f"highwater consume t --isolation-level read_{level} --tail"
+            tails = {count: shell.start(f"{line} {count}") for count in (1, 2, 3, 5, 100)}
+            for count, tail in tails.items():
+                assert ended(tail)[0].split() == visible.split()[-count:], tail.args
+        assert shell.output("highwater consume t --tail 2 --follow -n 2").split() == ["b", "c"]
+        line = "highwater consume t -o -2:end --isolation-level read_uncommitted"
+        assert shell.output(line).split() == ["open"]
 
 
 def test_an_unfinished_job_is_a_failure(args: Namespace) -> None:
@@ -49,6 +51,7 @@ def test_an_unfinished_job_is_a_failure(args: Namespace) -> None:
         assert shell.output(f"{consume} -o 0:100").split() == ["a"]
 
         assert producer.send("open") == 0
+        shell.run("highwater produce t -m behind")
         assert "incomplete" in shell.run(f"{consume} -o :end", code=1)[1]
         replay = "highwater bench replay --source-topic t --quiet"
         assert "open transaction" in shell.run(f"{replay} -o :end", code=1)[1]

@@ -172,8 +172,25 @@ pub(crate) fn latency_over_time(run: &Run, series: &Series) -> Chart {
             .iter()
             .map(|(name, _)| (*name).to_string())
             .collect(),
-        Vec::new(),
+        phase_marks(run),
     )
+}
+
+/// The start of each phase. Many names would cover each other, so those are numbered instead.
+fn phase_marks(run: &Run) -> Vec<Mark> {
+    let marks = run.phases.iter().zip(1..).map(|(phase, number)| {
+        // About 50 characters fit across a plot.
+        let has_room = phase.name.chars().count() as f64 <= 50.0 * phase.length_s / run.measured_s;
+        Mark::Start {
+            x: phase.start_s,
+            words: if has_room {
+                phase.name.clone()
+            } else {
+                number.to_string()
+            },
+        }
+    });
+    marks.collect()
 }
 
 /// Records per second of every series of a run over its time.
@@ -193,7 +210,13 @@ pub(crate) fn throughput_over_time(run: &Run) -> Chart {
         Line { place, points }
     };
     let lines: Vec<Line> = run.series.iter().enumerate().map(line).collect();
-    let target = run.rate_target_per_s;
+    // The mean of several phases or producers is no level that a line should keep.
+    let producers = run
+        .series
+        .iter()
+        .filter(|it| it.rate_target_per_s.is_some());
+    let is_level = run.phases.is_empty() && producers.count() <= 1;
+    let target = run.rate_target_per_s.filter(|_| is_level);
     let highest = extent(&lines, |point| point.y).map_or(0.0, |(_, to)| to);
     let top = highest.max(target.unwrap_or(0.0)) * 1.08;
     let mark = |y: f64| Mark::Across {
@@ -207,7 +230,11 @@ pub(crate) fn throughput_over_time(run: &Run) -> Chart {
             grouped(whole(per_s))
         }),
         lines,
-        marks: target.map(mark).into_iter().collect(),
+        marks: target
+            .map(mark)
+            .into_iter()
+            .chain(phase_marks(run))
+            .collect(),
     };
     Chart {
         title: "Throughput over time".to_string(),
@@ -255,10 +282,10 @@ pub(crate) fn ladder(report: &Report) -> Option<Chart> {
     let lines = names.iter().enumerate().map(line).collect();
     let mut marks = Vec::new();
     if let Some(knee) = &report.knee {
-        marks.push(Mark::Across {
-            y: knee.p99_bound_us,
-            words: format!("bound: {}", latency(knee.p99_bound_us)),
-        });
+        marks.extend(knee.p99_bound_us.map(|y| Mark::Across {
+            y,
+            words: format!("bound: {}", latency(y)),
+        }));
         marks.push(Mark::Upright {
             x: knee.rate_per_s,
             words: format!("knee: {}", records_rate(knee.rate_per_s)),
@@ -289,7 +316,7 @@ fn drawn(
     }
     let bounds = marks.iter().filter_map(|mark| match mark {
         Mark::Across { y, .. } => Some(*y),
-        Mark::Upright { .. } => None,
+        Mark::Upright { .. } | Mark::Start { .. } => None,
     });
     let measured = extent(&lines, |point| point.y).unwrap_or((1.0, 10.0));
     let (from, to) = bounds.fold(measured, |(from, to), y| (from.min(y), to.max(y)));

@@ -12,7 +12,8 @@ use crate::model::{Report, Run, Series, WarningKind};
 use crate::plot::{COLOURS, dash, hexadecimal};
 use crate::sections;
 use crate::words::{
-    bytes_rate, capital, grouped, headline_run, latency, percents, rate, seconds, sentence,
+    bytes_rate, capital, clock_note, grouped, headline_run, latency, percents, rate, seconds,
+    sentence,
 };
 
 const STYLE: &str = include_str!("style.css");
@@ -34,6 +35,7 @@ pub fn page(report: &Report) -> String {
                 h1 { (report.title) }
                 p.result { (sentence(report)) }
                 p.facts { (origin(report)) }
+                @if let Some(differences) = sections::differences(report) { (section(&differences)) }
                 (warnings(report))
                 (cards(report))
                 (sections(report))
@@ -42,6 +44,7 @@ pub fn page(report: &Report) -> String {
                 div.box { div.scroll { (percentiles(report)) } }
                 h2 { "Method" }
                 p { (method(report)) }
+                @if let Some(note) = clock_note(report) { p { (note) } }
                 div.two { (settings(report)) (machine(report)) }
                 footer {
                     "Made by highwater " (report.client.highwater_version)
@@ -160,15 +163,19 @@ fn cards_of(series: &Series) -> Markup {
     }
 }
 
+fn section(section: &sections::Section) -> Markup {
+    html! {
+        h2 { (section.title) }
+        div.box { div.scroll { table.figures.short {
+            thead { tr { @for heading in section.headings { th { (heading) } } } }
+            tbody { @for row in &section.rows { tr { @for cell in row { td { (cell) } } } } }
+        } } }
+    }
+}
+
 fn sections(report: &Report) -> Markup {
     html! {
-        @for section in sections::all(report) {
-            h2 { (section.title) }
-            div.box { div.scroll { table.figures.short {
-                thead { tr { @for heading in section.headings { th { (heading) } } } }
-                tbody { @for row in &section.rows { tr { @for cell in row { td { (cell) } } } } }
-            } } }
-        }
+        @for one in sections::all(report) { (section(&one)) }
         @if let Some(baseline) = &report.baseline {
             details {
                 summary { "Baseline: " (origin(baseline)) }
@@ -319,7 +326,7 @@ fn method(report: &Report) -> String {
     if !report.runs.is_empty() {
         let _ = write!(
             text,
-            "A warm-up of {} came first and counts nowhere; then {} were measured{}. ",
+            "A warm-up of {} came first, whose times count nowhere; then {} were measured{}. ",
             warm_ups.join(", "),
             measured.join(", "),
             if report.runs.len() > 1 {

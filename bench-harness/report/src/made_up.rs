@@ -33,7 +33,7 @@ pub fn ladder() -> Report {
         report.runs.push(run(&label, rate, 20, Stall::None));
     }
     report.knee = Some(Knee {
-        p99_bound_us: 10_000.0,
+        p99_bound_us: Some(10_000.0),
         rate_per_s: 80_000.0,
         p99_us: report.runs[3].series[0].latency.p99_us,
         tried: 6,
@@ -90,6 +90,9 @@ fn run(label: &str, rate: f64, length_s: u32, stall: Stall) -> Run {
         series: Vec::new(),
         intervals: Vec::new(),
         replay: None,
+        phases: Vec::new(),
+        clock_error_us: None,
+        verdicts: Vec::new(),
         client_cpu_share: 0.2 + 0.4 * rate / CAPACITY_PER_S,
     };
     for (name, extra_us) in [("produce", 0.0), ("end to end", 450.0)] {
@@ -107,6 +110,10 @@ fn run(label: &str, rate: f64, length_s: u32, stall: Stall) -> Run {
         let records = of_it.map(|interval| interval.records).sum();
         run.series.push(Series {
             stages: Vec::new(),
+            rate_target_per_s: (name == "produce").then_some(rate),
+            lateness: None,
+            longest_gap_us: None,
+            checks: None,
             name: name.to_string(),
             records,
             bytes: records * RECORD_BYTES,

@@ -86,6 +86,58 @@ pub struct Run {
     pub client_cpu_share: f64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replay: Option<Replay>,
+    /// Empty if the workload has only one.
+    #[serde(default)]
+    pub phases: Vec<Phase>,
+    /// With several load hosts: the most by which their clocks differed. An end-to-end latency may be wrong
+    /// by this much, in either direction.
+    pub clock_error_us: Option<f64>,
+    /// The workload's own expectations, and the defaults that were missed.
+    #[serde(default)]
+    pub verdicts: Vec<Verdict>,
+}
+
+/// One part of a run's measured time. A latency belongs to the phase in which its record was due.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Phase {
+    pub name: String,
+    /// Seconds from the start of the measured time.
+    pub start_s: f64,
+    pub length_s: f64,
+    /// The CPU time of all load threads together.
+    pub client_cpu_s: f64,
+    pub series: Vec<Series>,
+}
+
+/// One expectation, and what the run has shown.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdict {
+    pub series: String,
+    /// `None` for the whole run.
+    pub phase: Option<String>,
+    /// Its key in a workload file, such as "p99".
+    pub figure: String,
+    /// These two are in words.
+    pub expected: String,
+    pub found: String,
+    /// Who expects it, such as "line 7". Empty for a default.
+    pub origin: String,
+    pub is_met: bool,
+}
+
+/// What has become of the run's records, also those of the warm-up.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checks {
+    /// The acknowledged records, once for each group and each lone consumer.
+    pub owed: u64,
+    /// Those that the log lacks. It is a lower bound if consumers had read them before.
+    pub lost: u64,
+    /// Those that they had not reached when the run ended.
+    pub unread: u64,
+    /// Deliveries of a record after its first.
+    pub repeated: u64,
+    /// Records that follow a later one of their producer in their partition.
+    pub reordered: u64,
 }
 
 /// The load that a replay has offered, and how well it has kept the pace.
@@ -122,13 +174,13 @@ pub struct Offered {
 /// One kind of operation of a run, over the whole measured time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Series {
-    /// "produce", "end to end" or "fetch".
+    /// "produce", "end to end", "fetch", or a name from the workload file.
     pub name: String,
     /// Records that succeeded.
     pub records: u64,
     /// Bytes of keys and values of those records.
     pub bytes: u64,
-    /// Records that failed.
+    /// Records that failed, also in the warm-up, or stayed unread.
     pub errors: u64,
     /// A few of the failures in words, each kind once.
     pub error_examples: Vec<String>,
@@ -140,6 +192,15 @@ pub struct Series {
     /// Empty unless the broker reports its stages.
     #[serde(default)]
     pub stages: Vec<Stages>,
+    /// The mean rate that producers in an open loop were to send.
+    pub rate_target_per_s: Option<f64>,
+    /// From when a record was due until its producer had it, unless the broker held that up.
+    pub lateness: Option<Latency>,
+    /// The longest time in which a record waited, and none of its producer and partition got through.
+    pub longest_gap_us: Option<f64>,
+    /// Of producers, only `owed` and `lost` count: they compare their topics' offsets with the
+    /// acknowledgements.
+    pub checks: Option<Checks>,
 }
 
 /// The mean microseconds that the slowest batches spent in each stage.
@@ -199,8 +260,8 @@ pub struct Interval {
 /// Where a ladder of rates ended.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Knee {
-    /// The bound that p99 had to hold, in microseconds.
-    pub p99_bound_us: f64,
+    /// The bound that p99 had to hold, in microseconds. `None` if a workload file had the expectations.
+    pub p99_bound_us: Option<f64>,
     /// The highest rate held under the bound, in records per second.
     pub rate_per_s: f64,
     /// p99 at that rate, in microseconds.
@@ -233,7 +294,7 @@ pub enum WarningKind {
     Errors,
     /// The client had to share its core with something else.
     SharedCore,
-    /// A replay has departed from the original pace.
+    /// The load has departed from its pace.
     Pace,
     /// The load generator is not an optimised build.
     NotOptimised,

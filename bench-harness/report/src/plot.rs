@@ -70,8 +70,19 @@ pub(crate) struct Point {
 /// A line across the plot with words at its end.
 #[derive(Clone, Debug)]
 pub(crate) enum Mark {
-    Across { y: f64, words: String },
-    Upright { x: f64, words: String },
+    Across {
+        y: f64,
+        words: String,
+    },
+    Upright {
+        x: f64,
+        words: String,
+    },
+    /// An upright line whose words name what lies to its right.
+    Start {
+        x: f64,
+        words: String,
+    },
 }
 
 /// Everything that is drawn.
@@ -207,28 +218,30 @@ impl Plot {
         }
         let mut text = String::new();
         // Drawing into a string cannot fail; a plot that did would be left out of the page.
-        let tips = self.draw(&mut text).ok()?;
+        let overlay = self.draw(&mut text).ok()?;
         let drawn = text.split_once('>').map(|(_, rest)| rest)?;
         let drawn = drawn.trim_end().strip_suffix("</svg>")?;
         Some(format!(
             "<svg class=\"plot\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" aria-label=\"{}\">\
-             {drawn}{tips}</svg>",
+             {drawn}{overlay}</svg>",
             escaped(&self.description)
         ))
     }
 
+    /// Returns the elements that go on top of those that plotters has written into `text`.
     fn draw<'a>(&self, text: &'a mut String) -> Result<String, DrawError<'a>> {
         let root = SVGBackend::with_string(text, (WIDTH, HEIGHT)).into_drawing_area();
         let mut chart = self.frame(&root)?;
+        let mut overlay = String::new();
         for mark in &self.marks {
-            self.draw_mark(&mut chart, mark)?;
+            self.draw_mark(&mut chart, mark, &mut overlay)?;
         }
         for line in &self.lines {
-            self.draw_line(&mut chart, line)?;
+            self.draw_line(&mut chart, line, &mut overlay)?;
         }
-        let tips = self.tips(&chart);
+        overlay += &self.tips(&chart);
         root.present()?;
-        Ok(tips)
+        Ok(overlay)
     }
 
     fn frame<'a, 'b>(
@@ -259,24 +272,35 @@ impl Plot {
         Ok(chart)
     }
 
-    fn draw_line<'b>(&self, chart: &mut Chart<'_, 'b>, line: &Line) -> Result<(), DrawError<'b>> {
+    fn draw_line<'b>(
+        &self,
+        chart: &mut Chart<'_, 'b>,
+        line: &Line,
+        overlay: &mut String,
+    ) -> Result<(), DrawError<'b>> {
         // The first is a little wider, so that it is seen below another that runs along it.
         let width = if line.place == 0 { 4 } else { 2 };
-        let style = COLOURS[line.place % COLOURS.len()].stroke_width(width);
+        let colour = COLOURS[line.place % COLOURS.len()];
+        let style = colour.stroke_width(width);
         let points: Vec<(f64, f64)> = line.points.iter().map(|point| self.placed(point)).collect();
         if let [only] = points.as_slice() {
             chart.draw_series([Circle::new(*only, 3, style.filled())])?;
         }
         match dash(line.place) {
-            None => chart.draw_series(LineSeries::new(points, style))?,
-            Some((long, gap)) => {
-                chart.draw_series(DashedLineSeries::new(points, long, gap, style))?
+            None => {
+                chart.draw_series(LineSeries::new(points, style))?;
             }
-        };
+            Some(dash) => *overlay += &dashed(chart, &points, dash, colour, width),
+        }
         Ok(())
     }
 
-    fn draw_mark<'b>(&self, chart: &mut Chart<'_, 'b>, mark: &Mark) -> Result<(), DrawError<'b>> {
+    fn draw_mark<'b>(
+        &self,
+        chart: &mut Chart<'_, 'b>,
+        mark: &Mark,
+        overlay: &mut String,
+    ) -> Result<(), DrawError<'b>> {
         let (x, y) = (&self.x, &self.y);
         let (ends, words, at, pos) = match mark {
             Mark::Across { y: value, words } => {
@@ -284,8 +308,9 @@ impl Plot {
                 let ends = [(x.place(x.from), value), (x.place(x.to), value)];
                 (ends, words, ends[0], Pos::new(HPos::Left, VPos::Bottom))
             }
-            Mark::Upright { x: value, words } => {
-                let pos = if *value > x.from + (x.to - x.from) / 2.0 {
+            Mark::Upright { x: value, words } | Mark::Start { x: value, words } => {
+                let is_start = matches!(mark, Mark::Start { .. });
+                let pos = if !is_start && *value > x.from + (x.to - x.from) / 2.0 {
                     HPos::Right
                 } else {
                     HPos::Left
@@ -295,7 +320,7 @@ impl Plot {
                 (ends, words, ends[1], Pos::new(pos, VPos::Top))
             }
         };
-        chart.draw_series(DashedLineSeries::new(ends, 6, 4, MARK.stroke_width(1)))?;
+        *overlay += &dashed(chart, &ends, (6, 4), MARK, 1);
         let font = ("sans-serif", TEXT_SIZE).into_font().color(&MARK).pos(pos);
         let words = format!(" {words} ");
         chart.draw_series([Text::new(words, at, font)])?;
@@ -321,6 +346,34 @@ impl Plot {
         text.push_str("</g>");
         text
     }
+}
+
+/// A dashed line as an SVG element. The one of plotters calls `hypotf`, for which the binary would need
+/// glibc 2.35.
+fn dashed(
+    chart: &Chart<'_, '_>,
+    points: &[(f64, f64)],
+    (long, gap): (u32, u32),
+    colour: RGBColor,
+    width: u32,
+) -> String {
+    let area = chart.plotting_area();
+    let (across, down) = area.get_pixel_range();
+    let pixel = |point| {
+        let (x, y) = area.map_coordinate(point);
+        format!(
+            "{},{}",
+            x.clamp(across.start, across.end),
+            y.clamp(down.start, down.end)
+        )
+    };
+    let pixels: Vec<String> = points.iter().map(pixel).collect();
+    format!(
+        "<polyline fill=\"none\" stroke=\"{}\" stroke-width=\"{width}\" stroke-dasharray=\"{long} {gap}\" \
+         points=\"{}\"/>",
+        hexadecimal(colour),
+        pixels.join(" ")
+    )
 }
 
 /// Pixels of dash and gap; lines beyond the colours that there are differ by these.
@@ -392,6 +445,11 @@ mod tests {
             assert!(svg.contains(words), "{words} in {svg}");
         }
         assert!(svg.contains(&hexadecimal(COLOURS[0])), "{svg}");
+        assert_eq!(
+            svg.matches("stroke-dasharray=\"6 4\"").count(),
+            1,
+            "the mark in {svg}"
+        );
     }
 
     #[test]

@@ -1,12 +1,97 @@
 //! Tables that the terminal and the page both show, where a report has their data.
 
-use crate::model::{BURST_WINDOWS_MS, Latency, Replay, Report, Series};
-use crate::words::{headline_run, latency, main_series, rate};
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::{BURST_WINDOWS_MS, Latency, Replay, Report, Run, Series, Verdict};
+use crate::words::{grouped, headline_run, latency, main_series, rate};
 
 pub(crate) struct Section {
     pub title: &'static str,
     pub headings: &'static [&'static str],
     pub rows: Vec<Vec<String>>,
+}
+
+/// A figure that may be unknown.
+fn known(us: Option<f64>) -> String {
+    us.map_or_else(|| "-".to_owned(), latency)
+}
+
+fn phases(run: &Run) -> Section {
+    let mut rows = Vec::new();
+    for (phase, number) in run.phases.iter().zip(1..) {
+        // A series that rests in this phase has nothing to show.
+        let is_active = |it: &&Series| it.records + it.errors + it.latency.samples > 0;
+        for series in phase.series.iter().filter(is_active) {
+            let of = &series.latency;
+            let times = [of.p50_us, of.p99_us, of.p99_9_us, of.max_us];
+            let mut row = vec![
+                format!("{number}. {}: {}", phase.name, series.name),
+                series
+                    .rate_target_per_s
+                    .map_or_else(|| "-".to_owned(), rate),
+                rate(series.records_per_s),
+                grouped(series.errors),
+            ];
+            row.extend(times.map(|us| known((of.samples > 0).then_some(us))));
+            row.push(known(series.longest_gap_us));
+            rows.push(row);
+        }
+    }
+    Section {
+        title: "By phase",
+        headings: &[
+            "phase",
+            "asked for",
+            "rate",
+            "errors",
+            "p50",
+            "p99",
+            "p99.9",
+            "max",
+            "gap",
+        ],
+        rows,
+    }
+}
+
+fn checks(run: &Run) -> Section {
+    let row = |series: &Series| {
+        let it = series.checks?;
+        let mut row = vec![series.name.clone()];
+        row.extend([it.owed, it.lost, it.unread, it.repeated, it.reordered].map(grouped));
+        row.push(known(series.longest_gap_us));
+        Some(row)
+    };
+    Section {
+        title: "Records checked",
+        headings: &[
+            "series",
+            "owed",
+            "lost",
+            "unread",
+            "repeated",
+            "reordered",
+            "gap",
+        ],
+        rows: run.series.iter().filter_map(row).collect(),
+    }
+}
+
+fn expectations(run: &Run) -> Section {
+    let row = |it: &Verdict| {
+        let phase = it.phase.as_ref().map(|name| format!(" in {name}"));
+        vec![
+            format!("{}{}: {}", it.series, phase.unwrap_or_default(), it.figure),
+            it.expected.clone(),
+            it.found.clone(),
+            (if it.is_met { "met" } else { "MISSED" }).to_owned(),
+        ]
+    };
+    Section {
+        title: "Expectations",
+        headings: &["figure", "expected", "found", "verdict"],
+        rows: run.verdicts.iter().map(row).collect(),
+    }
 }
 
 fn stages(report: &Report) -> Option<Section> {
@@ -50,6 +135,41 @@ pub(crate) fn compared(report: &Report) -> Vec<[&Series; 2]> {
         .collect()
 }
 
+/// What was set up differently in the baseline. It comes first, since it may explain all other figures.
+pub(crate) fn differences(report: &Report) -> Option<Section> {
+    let setups = [report.baseline.as_deref()?, report].map(|it| {
+        let machines = [
+            ("broker", it.broker.software.clone().unwrap_or("-".into())),
+            ("brokers", it.broker.brokers.to_string()),
+            ("address", it.broker.bootstrap.clone()),
+            ("load threads", it.client.threads.to_string()),
+            ("load kernel", it.client.kernel.clone()),
+            ("load CPUs", it.client.cpus.to_string()),
+            ("load clock source", it.client.clock_source.clone()),
+            ("load version", it.client.highwater_version.clone()),
+        ];
+        let settings = it
+            .settings
+            .iter()
+            .map(|it| (it.name.as_str(), it.value.clone()));
+        BTreeMap::from_iter(machines.into_iter().chain(settings))
+    });
+
+    let names = BTreeSet::from_iter(setups.iter().flat_map(BTreeMap::keys));
+    let rows = names.into_iter().filter_map(|name| {
+        let [before, after] = setups
+            .each_ref()
+            .map(|it| it.get(name).map_or("-", String::as_str));
+        (before != after).then(|| [*name, before, after].map(String::from).to_vec())
+    });
+    Some(Section {
+        title: "The set-up differs from the baseline",
+        headings: &["setting", "baseline", "this run"],
+        rows: rows.collect(),
+    })
+    .filter(|it| !it.rows.is_empty())
+}
+
 fn comparison(report: &Report) -> Section {
     let mut rows = Vec::new();
     for pair in compared(report) {
@@ -82,8 +202,11 @@ fn comparison(report: &Report) -> Section {
 }
 
 pub(crate) fn all(report: &Report) -> impl Iterator<Item = Section> {
-    stages(report)
+    let of_run = headline_run(report).map(|run| [phases(run), checks(run)]);
+    of_run
         .into_iter()
+        .flatten()
+        .chain(stages(report))
         .chain(
             headline_run(report)
                 .and_then(|it| it.replay.as_ref())
@@ -91,6 +214,7 @@ pub(crate) fn all(report: &Report) -> impl Iterator<Item = Section> {
                 .flat_map(replay),
         )
         .chain([comparison(report)])
+        .chain(headline_run(report).map(expectations))
         .filter(|it| !it.rows.is_empty())
 }
 

@@ -10,7 +10,8 @@ use highwater_cli_base::printable;
 
 use crate::html::kind_words;
 use crate::model::{Report, Run, Series};
-use crate::words::{bytes_rate, grouped, latency, percents, rate, seconds, sentence};
+use crate::sections::{self, Section};
+use crate::words::{bytes_rate, clock_note, grouped, latency, percents, rate, seconds, sentence};
 
 /// Warnings are wrapped at this many characters.
 const TEXT_WIDTH: u16 = 100;
@@ -39,10 +40,16 @@ pub fn summary(report: &Report) -> String {
         .iter()
         .flat_map(|run| run.series.iter().map(|series| cells(run, series).to_vec()));
     let table = aligned(&HEADINGS, WORD_COLUMNS, rows);
-    let mut text = format!("{}\n\n{table}{}", sentence(report), footnotes(report));
-    for section in crate::sections::all(report) {
-        let table = aligned(section.headings, 1, section.rows);
-        text.push_str(&format!("\n{}:\n{table}", section.title));
+    let titled = |it: Section| format!("{}:\n{}", it.title, aligned(it.headings, 1, it.rows));
+    let differences = sections::differences(report).map(|it| titled(it) + "\n");
+    let mut text = differences.unwrap_or_default();
+    text.push_str(&format!(
+        "{}\n\n{table}{}",
+        sentence(report),
+        footnotes(report)
+    ));
+    for section in sections::all(report) {
+        text.push_str(&format!("\n{}", titled(section)));
     }
     for warning in &report.warnings {
         text.push('\n');
@@ -111,6 +118,9 @@ fn footnotes(report: &Report) -> String {
             "The busiest load thread used {} of its core.\n",
             percents(busiest)
         ));
+    }
+    if let Some(note) = clock_note(report) {
+        text.push_str(&wrapped(&note));
     }
     text
 }

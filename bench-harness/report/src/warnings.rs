@@ -5,7 +5,7 @@
 //! what was seen, what that means and what to do.
 
 use crate::model::{ClientMachine, Interval, Replay, Report, Run, Series, Warning, WarningKind};
-use crate::words::{grouped, latency, main_series, percents, rate, real, whole};
+use crate::words::{grouped, latency, percents, rate, real, whole};
 
 /// A percentile needs so many values beyond it, or single events decide it.
 pub const SAMPLES_BEYOND_MIN: u64 = 10;
@@ -15,6 +15,9 @@ pub const RATE_SHARE_MIN: f64 = 0.99;
 pub const CLIENT_CPU_SHARE_MAX: f64 = 0.85;
 /// Above this share of time that a load thread waited for its core, it had to share it.
 pub const WAITED_SHARE_MAX: f64 = 0.01;
+/// The generator is the limit if its p99 lateness exceeds both this time and this share of the p99 latency.
+const LATENESS_US_MAX: f64 = 100.0;
+const LATENESS_SHARE_MAX: f64 = 0.25;
 /// Clock sources that are read without a system call.
 pub const FAST_CLOCK_SOURCES: &[&str] = &["tsc", "kvm-clock", "arch_sys_counter"];
 /// Smaller steps of the wall clock are within what it is disciplined by.
@@ -40,6 +43,7 @@ pub fn all(report: &Report, seen: Seen) -> Vec<Warning> {
     let mut found = Vec::new();
     found.extend(report.runs.iter().filter_map(errors));
     found.extend(report.runs.iter().filter_map(client_bottleneck));
+    found.extend(report.runs.iter().filter_map(late_sending));
     found.extend(shared_core(seen.waited_share));
     found.extend(report.runs.iter().filter_map(rate_not_reached));
     found.extend(report.runs.iter().flat_map(|it| &it.replay).flat_map(pace));
@@ -101,19 +105,23 @@ fn listed(places: &[String]) -> String {
 /// Whether records went out as fast as they were due.
 #[must_use]
 pub fn rate_not_reached(run: &Run) -> Option<Warning> {
-    let target = run
-        .rate_target_per_s
-        .filter(|target| *target > 0.0 && run.replay.is_none())?;
-    let series = main_series(run)?;
+    run.series
+        .iter()
+        .find_map(|it| rate_not_reached_by(run, it))
+}
+
+fn rate_not_reached_by(run: &Run, series: &Series) -> Option<Warning> {
+    let target = series.rate_target_per_s.filter(|target| *target > 0.0)?;
     let share = series.records_per_s / target;
     let backlog = backlog_growth(run, &series.name);
     // The same measure for both: a hundredth of what was due meanwhile.
     let backlog_max = target * run.measured_s * (1.0 - RATE_SHARE_MIN);
     let what = if share < RATE_SHARE_MIN {
         format!(
-            "{} of {} were delivered ({})",
+            "{} of {} were delivered by {} ({})",
             rate(series.records_per_s),
             rate(target),
+            series.name,
             percents(share)
         )
     } else if backlog > backlog_max {
@@ -165,6 +173,25 @@ pub fn client_bottleneck(run: &Run) -> Option<Warning> {
             run.label,
             percents(run.client_cpu_share)
         ),
+    })
+}
+
+/// Whether the generator's own delay is a large part of a producer's latency.
+#[must_use]
+pub fn late_sending(run: &Run) -> Option<Warning> {
+    run.series.iter().find_map(|series| {
+        let late_us = series.lateness.as_ref()?.p99_us;
+        (late_us > LATENESS_US_MAX.max(LATENESS_SHARE_MAX * series.latency.p99_us)).then(|| Warning {
+            kind: WarningKind::Pace,
+            text: format!(
+                "In \"{}\" the load itself sent one record of {} in a hundred {} late or more, which is \
+                 part of its p99 of {}. Give the load more threads, or cores of its own.",
+                run.label,
+                series.name,
+                latency(late_us),
+                latency(series.latency.p99_us)
+            ),
+        })
     })
 }
 
@@ -356,23 +383,23 @@ mod tests {
     #[test]
     fn a_rate_below_99_of_100_is_not_reached() {
         let mut run = run();
-        run.rate_target_per_s = Some(1_000.0);
+        run.series[0].rate_target_per_s = Some(1_000.0);
         run.series[0].records_per_s = 990.0;
         assert_eq!(rate_not_reached(&run), None);
         run.series[0].records_per_s = 980.0;
         let text = rate_not_reached(&run).expect("a warning").text;
         assert!(
-            text.contains("980/s of 1,000/s were delivered (98.0 %)"),
+            text.contains("980/s of 1,000/s were delivered by produce (98.0 %)"),
             "{text}"
         );
-        run.rate_target_per_s = None;
+        run.series[0].rate_target_per_s = None;
         assert_eq!(rate_not_reached(&run), None, "a closed loop has no target");
     }
 
     #[test]
     fn a_growing_backlog_is_a_rate_not_reached() {
         let mut run = run();
-        run.rate_target_per_s = Some(1_000.0);
+        run.series[0].rate_target_per_s = Some(1_000.0);
         run.measured_s = 10.0;
         run.series[0].records_per_s = 1_000.0;
         run.intervals.retain(|i| i.series == "produce");

@@ -3,6 +3,7 @@
 //! Owns how a number is written wherever people read it, so that page, table and live view agree.
 //! MB is 10^6 bytes. Programs read the JSON instead.
 
+use highwater_cli_base::output::counted;
 pub use highwater_cli_base::output::grouped;
 
 use crate::model::{Report, Run, Series};
@@ -112,26 +113,36 @@ pub fn main_series(run: &Run) -> Option<&Series> {
 #[must_use]
 pub fn sentence(report: &Report) -> String {
     if let Some(knee) = &report.knee {
+        let bound = knee
+            .p99_bound_us
+            .map(|it| format!(" with a p99 of at most {}", latency(it)));
         return format!(
-            "{} of {} rates were held with a p99 of at most {}: the highest is {}, with a \
-             p99 of {}.",
+            "{} of {} rates were held{}: the highest is {}, with a p99 of {}.",
             held(report),
             knee.tried,
-            latency(knee.p99_bound_us),
+            bound.unwrap_or_default(),
             records_rate(knee.rate_per_s),
             latency(knee.p99_us),
         );
+    }
+    // Only a ladder has several runs.
+    if report.runs.len() > 1 {
+        return format!("None of {} rates was held.", report.runs.len());
     }
     let Some((run, series)) = headline_run(report).and_then(|run| Some((run, main_series(run)?)))
     else {
         return "Nothing was measured.".to_string();
     };
-    let target = match run.rate_target_per_s {
+    let target = match series.rate_target_per_s.or(run.rate_target_per_s) {
         Some(target) => format!(" of {} asked for", rate(target)),
         None => " in a closed loop".to_string(),
     };
+    let verdict = match run.verdicts.iter().filter(|it| !it.is_met).count() as u64 {
+        0 => String::new(),
+        missed => format!(" The run has FAILED {}.", counted(missed, "expectation")),
+    };
     format!(
-        "{}: {}{target} ({}), p99 {}, p99.9 {}, over {}.",
+        "{}: {}{target} ({}), p99 {}, p99.9 {}, over {}.{verdict}",
         capital(&series.name),
         records_rate(series.records_per_s),
         bytes_rate(series.bytes_per_s),
@@ -139,6 +150,16 @@ pub fn sentence(report: &Report) -> String {
         latency(series.latency.p99_9_us),
         seconds(run.measured_s),
     )
+}
+
+/// What the clocks of several load hosts do to the figures. `None` with one host.
+pub(crate) fn clock_note(report: &Report) -> Option<String> {
+    let errors_us = report.runs.iter().filter_map(|run| run.clock_error_us);
+    Some(format!(
+        "The clocks of the load hosts agreed within {}. An end-to-end latency between two hosts may be \
+         wrong by that much, in either direction. All other times are taken on one clock.",
+        latency(errors_us.reduce(f64::max)?)
+    ))
 }
 
 /// How many rates are not above the knee.
