@@ -30,8 +30,16 @@ LIBRDKAFKA = CACHE / "rdkafka-target" / "release" / "load"
 RDKAFKA, OURS = LIBRDKAFKA.with_name("peer"), target_dir() / "release" / "highwater-perf-clients"
 
 
-def build_loads() -> None:
+def build_peers() -> None:
     commands.output(sys.executable, ROOT / "tests/clients/install.py", "rdkafka", limit_s=1800)
+
+
+def build_loads() -> None:
+    build_peers()
+    build_ours()
+
+
+def build_ours() -> None:
     commands.output("cargo", "build", "--release", f"--package={OURS.name}", cwd=ROOT, limit_s=None)
 
 

@@ -11,7 +11,7 @@ from kit.cluster import NODES, Cluster
 from kit.kafka_cluster import KafkaCluster
 from clusters.node_losses import loss_of
 
-from . import catching_up, leader_changes, overload, replicated, scale, volumes
+from . import catching_up, leader_changes, overload, replicated, scale, silent_host, volumes
 from .bench import Bench, Line
 from .changes import Stage
 from .machine import CannotMeasure, say
@@ -26,7 +26,9 @@ parts:
   cut            ... is cut off from the other nodes,
   coordinator    ... is killed and has led the metadata, too,
   handoff        ... leaves (SIGTERM), and leads again (preferred election)
-  rolling        their p99.9 while all nodes are restarted, against quiet
+  power          how long producers and consumers wait when a leader's host loses power: ours, and
+                 librdkafka and Java with short timeouts and, in one round, with their defaults
+  rolling        the stock producers' p99.9 while all nodes are restarted, against quiet
   catch-up       a node gets what it has missed: the rate, and p99 of live records against quiet
   reassignment   the same of a replica that moves
   partitions     a node with 10,000 replicas is killed, and comes back
@@ -41,7 +43,7 @@ examples:
   perf/run cluster                        everything: about twenty minutes
   perf/run cluster --kafka                beside Apache Kafka: a minute or more for each part
   perf/run cluster --only rolling --rounds 20
-  perf/run cluster --kafka --only replicas partitions     Kafka does these two only when named
+  perf/run cluster --kafka --only replicas power partitions    Kafka does these only when named
   perf/run cluster --quick                a smoke test
 """
 REPLICAS = "replicas"
@@ -53,6 +55,7 @@ PARTS = {
     "cut": Part(leader_changes.measure_cut, leader_changes.CUT),
     "coordinator": Part(leader_changes.measure_coordinator, leader_changes.COORDINATOR),
     "handoff": Part(leader_changes.measure_handoff, leader_changes.HANDOFF),
+    "power": Part(silent_host.measure_power, silent_host.POWER),
     "rolling": Part(leader_changes.measure_rolling, leader_changes.ROLLING),
     "overload": Part(overload.measure_overload, overload.OVERLOAD),
     "first-writes": Part(scale.measure_first_writes, scale.FIRST_WRITES),
@@ -63,7 +66,7 @@ PARTS = {
 }
 NAMES = [REPLICAS, *PARTS]
 # Each takes Kafka minutes.
-KAFKA_WHEN_NAMED = (REPLICAS, "partitions")
+KAFKA_WHEN_NAMED = (REPLICAS, "power", "partitions")
 # These read Highwater's metrics and log.
 NOT_FOR_KAFKA = ("overload", "first-writes", "scale")
 FIGURES = [figure for part in PARTS.values() for figure in part.figures]

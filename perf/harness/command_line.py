@@ -9,7 +9,7 @@ from kit.binary import existing, target_dir
 
 from . import (
     bucket_links, builds, client, cluster_command, compaction, console, consume, cutover, durable,
-    fairness, footprint, isolation, kerberos, many_partitions, mirrors, omission, pace,
+    fairness, footprint, generator, isolation, kerberos, many_partitions, mirrors, omission, pace,
     page_commands, pipes, polling, queues, report, security, stock_producer, tiering, transactions,
 )
 from .bench import Bench
@@ -19,6 +19,7 @@ SUITES = {
     "compaction": (compaction, "passes of log compaction, beside Apache Kafka"),
     "cutover": (cutover, "what a mirror costs at scale, beside another build"),
     "mirrors": (mirrors, "a mirror of Apache Kafka, beside MirrorMaker 2"),
+    "generator": (generator, "the cost of `highwater bench`, beside other load generators"),
     "pace": (pace, "the precision and memory of `bench replay`"),
     "pipes": (pipes, "JSON in `consume` and `produce`, beside kcat"),
     "queues": (queues, "a share group, beside Apache Kafka"),

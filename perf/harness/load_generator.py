@@ -2,11 +2,14 @@
 
 import subprocess
 
+from kit.binary import ROOT
+
 from .machine import CannotMeasure, say
 from .processes import finish
 
 PRODUCE = "produce"
 FETCH = "fetch"
+WORKLOADS = ROOT / "perf/workloads"
 
 
 class LoadGenerator:

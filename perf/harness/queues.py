@@ -15,6 +15,7 @@ from kit.procedures import wait_until_whole
 
 from . import kafka
 from .bench import Bench, Line, at_least, at_most, median
+from .load_generator import WORKLOADS
 from .machine import CannotMeasure, say
 
 HELP = """\
@@ -29,19 +30,15 @@ examples:
 """
 KEYS = ["queue_rate_ratio", "queue_p99_ratio", "queue_failover_ms"]
 NAMES = (("acknowledged records", "/s"), ("produce to delivery p99", "us"))
+DRAIN, LIVE = "queue-backlog.toml", "queue-live.toml"
+# As in the first of them.
 BACKLOG_MIB = 600
-COMMON = (
-    "--group=share --partitions=1 --replication-factor=3 --record-bytes=100 "
-    "--batch-bytes-max=16384 --json --quiet"
-)
-DRAIN = f"consume --topic=backlog --cold-consumers=16 --fill-mb={BACKLOG_MIB} --warm-up-seconds=0"
-LIVE = "end-to-end --topic=live --consumers=16 --rate=500"
 
 
-def load(bench: Bench, address: str, words: str) -> Any:
+def load(bench: Bench, address: str, file: str, *flags: object) -> Any:
     """The series of the workers."""
-    report = commands.output(bench.broker, "bench", *f"{words} {COMMON}".split(), address=address,
-                             limit_s=300)
+    report = commands.output(bench.broker, "bench", "run", WORKLOADS / file, "--json", "--quiet",
+                             *flags, address=address, limit_s=300)
     series = json.loads(report)["runs"][0]["series"][-1]
     say(f"{series['records_per_s']:.0f} records/s, p99 {series['latency']['p99_us']:.0f} us")
     if series["errors"]:
@@ -50,19 +47,21 @@ def load(bench: Bench, address: str, words: str) -> Any:
 
 
 def warm_up(bench: Bench, address: str, seconds: int) -> None:
-    for words in (LIVE, DRAIN):
-        load(bench, address, f"{words} -s {seconds}")
+    create = ("topic", "create", "backlog", "live", "--partitions=1", "--replication-factor=3")
+    commands.output(bench.broker, *create, address=address)
+    for file in (LIVE, DRAIN):
+        load(bench, address, file, "--seconds", seconds)
 
 
 def drain_rate(bench: Bench, address: str) -> float:
-    series = load(bench, address, f"{DRAIN} -s 2")
+    series = load(bench, address, DRAIN)
     if series["bytes"] > 0.9 * (BACKLOG_MIB << 20):
-        raise CannotMeasure("the workers have emptied the backlog; raise BACKLOG_MIB")
+        raise CannotMeasure("the workers have emptied the backlog; fill it further")
     return float(series["records_per_s"])
 
 
 def live_p99_us(bench: Bench, address: str) -> float:
-    return float(load(bench, address, f"{LIVE} -s 4")["latency"]["p99_us"])
+    return float(load(bench, address, LIVE)["latency"]["p99_us"])
 
 
 def rounds(bench: Bench, address: str, warm_up_s: int) -> tuple[list[float], list[float]]:
@@ -76,7 +75,7 @@ def failover_ms(bench: Bench, cluster: Cluster) -> float:
     with Connection.to(cluster.address) as connection:
         (node,) = values(call(connection, "Metadata", 12, topics=[{"name": "live"}]), "leader_id")
     threading.Timer(3, cluster[node].kill).start()
-    series = load(bench, cluster.address, f"{LIVE} -s 5 --warm-up-seconds=0")
+    series = load(bench, cluster.address, LIVE, "--seconds=5", "--warm-up-seconds=0")
     cluster.start_again([node])
     wait_until_whole(cluster)
     return float(series["latency"]["max_us"]) / 1000

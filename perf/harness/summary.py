@@ -19,6 +19,10 @@ SITUATIONS = {
 PRODUCERS = {"java": "Java", "java-zstd": "Java with zstd", "librdkafka": "librdkafka"}
 BROKERS = (HIGHWATER, KAFKA, "Kafka, synced")
 FAILURES = {"killed": "is killed", "paused": "hangs", "cut off": "loses its links to other nodes"}
+LIBRARIES = (
+    "async API", "polling client", "librdkafka", "librdkafka with short timeouts", "Java",
+    "Java with short timeouts",
+)
 # A part, how its row begins, the row's name in the summary, and the peer.
 CLIENTS = (
     ("polling", "server that", "polling client: round trip without a disk, µs", "librdkafka"),
@@ -75,6 +79,14 @@ def failover() -> str:
     return pages.table(["the leader", "librdkafka waits, ms", "Java waits, ms"], rows)
 
 
+def power() -> str:
+    rows = []
+    for library in LIBRARIES:
+        names = (f"leader without power: {library}, {role}" for role in ("producer", "consumer"))
+        rows.append([library, *(number(median_in(row_of("power", it)[3])) for it in names)])
+    return pages.table(["the leader loses power", "producer waits, ms", "consumer waits, ms"], rows)
+
+
 def clients() -> str:
     rows = []
     for part, name, words, peer in CLIENTS:
@@ -88,6 +100,7 @@ def updated_pages() -> dict[Path, str]:
         "latency": latency("tail", "ext4-disk, 1 node", [HIGHWATER, "Kafka"]),
         "throughput": brokers("Throughput in MB/s", "MB/s"),
         "failover": failover(),
+        "power": power(),
     }
     others = {
         "replicated": latency("tail-cluster", "ext4-disk, 3 nodes", [HIGHWATER]),

@@ -5,8 +5,8 @@ because a broker could otherwise win by starving the other work.
 """
 
 import contextlib
-import itertools
 import os
+import subprocess
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -22,15 +22,16 @@ from kit.waiting import until
 
 from .bench import Bench
 from .isolation import ColdKeeper
+from .load_generator import WORKLOADS
 from .machine import CannotMeasure, yield_to_others
 from .processes import LOAD_S
 from .volumes import MIB, Volume
 
 MB, RECORD_BYTES = 1e6, 1024
 PREFIX = "tail-"
-BULK_PARTITIONS, COLD_READERS, UPLOAD_BATCHES_PER_S = 4, 8, 128
-# The metric grows only at the end of a pass, so several passes have to fit into a window.
-TABLE_KEYS, KEYS_PER_BATCH = 50_000, 1000
+BULK_PARTITIONS, COLD_READERS = 4, 8
+# The records of the first phase in tail-table.toml.
+TABLE_LOAD = 200_000
 POLLED_TOPICS, POLLED_PARTITIONS, TOPIC_RESOURCE = 100, 5, 2
 PAUSE_S, LIMIT_S = 0.1, 180
 # Returns a growing count. None if the broker has no such count.
@@ -78,6 +79,12 @@ class Site:
                   f"{name} takes records", LIMIT_S)
         return name
 
+    def records(self, name: str, partitions: int) -> int:
+        """The sum of the topic's end offsets."""
+        with self.connect() as connection:
+            return sum(kafka.list_offset(connection, name, it, kafka.LATEST)
+                       for it in range(partitions))
+
     def megabytes(self, counter: str) -> Meter:
         """A meter of one of Highwater's metrics."""
         def read() -> float:
@@ -98,6 +105,20 @@ class Site:
                     raise CannotMeasure(f"the load on {name} has ended early: {load.result()}")
             finally:
                 load.process.kill()
+
+    @contextlib.contextmanager
+    def running(self, file: str) -> Iterator[None]:
+        """Runs a workload file, on the same terms as `loading`."""
+        words = (self.bench.broker, "bench", "run", WORKLOADS / file, "-b", self.leader.address,
+                 "--threads=1", "--first-core", self.bench.cores.client, "--quiet")
+        with subprocess.Popen([str(it) for it in words], stdout=subprocess.DEVNULL,
+                              preexec_fn=yield_to_others) as load:
+            try:
+                yield
+                if load.poll() is not None:
+                    raise CannotMeasure(f"the load of {file} has ended early; the reason is above")
+            finally:
+                load.kill()
 
     @contextlib.contextmanager
     def repeating(self, action: Callable[[Connection], None]) -> Iterator[None]:
@@ -132,17 +153,12 @@ def bulk(site: Site) -> Iterator[Meter]:
     configs = {"segment.bytes": segment_bytes, "retention.bytes": segment_bytes}
     name, partitions = site.open("bulk", BULK_PARTITIONS, configs), range(BULK_PARTITIONS)
 
-    def produced() -> float:
-        with site.connect() as connection:
-            ends = (kafka.list_offset(connection, name, it, kafka.LATEST) for it in partitions)
-            return sum(ends) * RECORD_BYTES / MB
-
     with contextlib.ExitStack() as stack:
         for partition in partitions:
             stack.enter_context(site.loading(
                 "durable-load", name, "--partition", partition, "--size", RECORD_BYTES,
                 "--batch-bytes", MIB, "--in-flight", 4))
-        yield produced
+        yield lambda: site.records(name, BULK_PARTITIONS) * RECORD_BYTES / MB
 
 
 @contextlib.contextmanager
@@ -170,20 +186,10 @@ def compaction(site: Site) -> Iterator[Meter]:
         "cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0, "segment.ms": 200,
         "max.compaction.lag.ms": 200,
     })
-    batches = TABLE_KEYS // KEYS_PER_BATCH
-    firsts = itertools.cycle(range(batches))
-
-    def update(connection: Connection) -> None:
-        keys = [b"key-%010d" % it for it in range(next(firsts), TABLE_KEYS, batches)]
-        error, _ = kafka.produce(connection, name, record_batch([bytes(86)] * len(keys), keys=keys))
-        assert error == 0, f"a produce to {name} failed with error {error}"
-
-    with site.connect() as connection:
-        for _ in range(batches):
-            update(connection)
 
     read, checkpoint = site.megabytes("compaction_read"), "cleaner-offset-checkpoint"
-    with site.repeating(update):
+    with site.running("tail-table.toml"):
+        until(lambda: site.records(name, 1) >= TABLE_LOAD, f"{name} is loaded", LIMIT_S)
         until(read or (lambda: name in (site.directory / checkpoint).read_text()),
               f"{name} is compacted", LIMIT_S)
         yield read
@@ -193,8 +199,7 @@ def compaction(site: Site) -> Iterator[Meter]:
 def uploads(site: Site) -> Iterator[Meter]:
     """Kafka ships without a plugin for remote storage, so it only takes the same records."""
     name = site.open("tiered", configs={} if site.is_kafka else {"remote.storage.enable": "true"})
-    with site.loading("durable-load", name, "--batch-bytes", MIB // 8, "--in-flight", 4,
-                      "--rate", UPLOAD_BATCHES_PER_S):
+    with site.running("tail-tiered.toml"):
         if uploaded := site.megabytes("tier_uploaded"):
             until(uploaded, f"{name} is uploaded", LIMIT_S)
         yield uploaded

@@ -1,4 +1,5 @@
-//! Our side of `perf/run polling` and `perf/run client`. Each load prints its figures as JSON.
+//! Our side of `perf/run polling`, `client` and `cluster`. Each load prints its figures as JSON, and
+//! a timed client prints a line for each record.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods, reason = "a load reads clocks and sleeps")]
@@ -6,6 +7,7 @@
 mod async_loads;
 mod polling_loads;
 mod responder;
+mod timed;
 
 use std::time::Duration;
 
@@ -15,12 +17,15 @@ const USAGE: &str = "usage: highwater-perf-clients respond
        highwater-perf-clients ping ADDRESS TOPIC SECONDS
        highwater-perf-clients rate ADDRESS TOPIC SECONDS RATE
        highwater-perf-clients produce ADDRESS TOPIC SECONDS RATE BURST BYTES
-       highwater-perf-clients consume ADDRESS TOPIC SECONDS";
+       highwater-perf-clients consume ADDRESS TOPIC SECONDS
+       highwater-perf-clients timed async|polling producer ADDRESS TOPIC PARTITIONS RATE BYTES
+       highwater-perf-clients timed async|polling consumer ADDRESS TOPIC PARTITIONS";
 
 fn main() -> Outcome {
     let words = Vec::from_iter(std::env::args().skip(1));
     let (mode, address, topic, seconds, numbers) = match &words[..] {
         [mode] if mode == "respond" => return responder::run(),
+        [mode, rest @ ..] if mode == "timed" => return timed::run(rest),
         [mode, address, topic, seconds, numbers @ ..] => (mode, address, topic, seconds, numbers),
         _ => return Err(USAGE.into()),
     };
