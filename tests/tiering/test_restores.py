@@ -113,8 +113,12 @@ def await_upload(node: Highwater, topic: str) -> None:
         described = json.loads(command(node, "topic", "describe", topic, "--json"))
         return described["partitions"][0]["tier"] or {}
 
-    end = kafka.list_offset(node.connect(), topic, 0, -1)
-    until(lambda: tier().get("uploaded_end") == end, lambda: f"{topic} is uploaded: {tier()}")
+    def is_uploaded() -> bool:
+        # The end may still move: a coordinator stores a group after its last member has left.
+        with node.connect() as link:
+            return bool(tier().get("uploaded_end") == kafka.list_offset(link, topic, 0, -1))
+
+    until(is_uploaded, lambda: f"{topic} is uploaded: {tier()}")
 
 
 def send(node: Highwater, topic: str, value: str, timestamp: int | None = None) -> None:
@@ -461,6 +465,31 @@ def test_until_passes_wrong_clocks(args: Namespace, path: Path) -> None:
 
         assert "later timestamps" in str(bucket.copy(node, "clock", before_ms)["warnings"])
         assert read(node, "old-clock") == ["first", "fast", "last", "slow"]
+
+
+def test_an_attached_moment_has_whole_transactions(args: Namespace, path: Path) -> None:
+    topics = ("debits", "credits")
+    with Bucket(args, path).node() as node:
+        for topic in topics:
+            create(node, topic)
+        slow = Producer(node.address, "slow", "debits", is_v2=True)
+        quick = Producer(node.address, "quick", "debits", is_v2=True)
+        assert (slow.init(), quick.init()) == (0, 0)
+
+        def credit(producer: Producer) -> None:
+            assert dataclasses.replace(producer, topic="credits", sequence=0).send(producer.id) == 0
+            assert producer.end(True) == 0
+
+        assert (slow.send("slow"), quick.send("quick")) == (0, 0)
+        credit(quick)
+        between_ms = moment()
+        credit(slow)
+        for topic in topics:
+            put(node, topic, "later")
+
+        for until_ms, values in ((between_ms, {"quick"}), (moment(), {"quick", "slow", "later"})):
+            command(node, "tier", "attach", *topics, "--until", until_ms, f"--prefix={until_ms}-")
+            assert [set(read(node, f"{until_ms}-{it}")) for it in topics] == [values] * 2
 
 
 def test_until_copies_whole_transactions(args: Namespace, path: Path) -> None:
