@@ -1,6 +1,10 @@
-"""Nothing is compiled twice, and a change of documents compiles nothing."""
+"""Nothing is compiled twice, and a change of documents compiles nothing.
+
+The binary needs no later glibc than RHEL 9 has.
+"""
 
 import json
+import platform
 import re
 import shlex
 import shutil
@@ -15,6 +19,24 @@ from suite import needs
 pytestmark = pytest.mark.middle
 
 DOCUMENT = re.compile(r'(include_\w+!\(\s*)?"[./]*(docs/[\w./-]+|README[.]md)"')
+GLIBC_OF_RHEL_9 = (2, 34)
+# The headers of this version redirect functions such as strtol to new symbols.
+GLIBC_WITH_NEW_NAMES = (2, 38)
+
+
+@pytest.mark.needs(needs.Package("readelf", "binutils"))
+def test_the_binary_needs_no_later_glibc_than_rhel_9_has(args):
+    def version(text):
+        return tuple(map(int, text.split(".")))
+
+    library, here = platform.libc_ver()
+    if library != "glibc" or version(here) >= GLIBC_WITH_NEW_NAMES:
+        pytest.skip("only a build against glibc 2.37 or earlier runs on RHEL 9")
+
+    printed = commands.output("readelf", "--dyn-syms", "--wide", args.binary)
+    symbols = re.findall(r"(\w+)@GLIBC_([\d.]+)", printed)
+    assert symbols, "it is not a glibc build"
+    assert [name for name, needed in symbols if version(needed) > GLIBC_OF_RHEL_9] == []
 
 
 @pytest.mark.needs(needs.QUICK_BUILD)

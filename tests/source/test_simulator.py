@@ -15,7 +15,7 @@ pytestmark = pytest.mark.computing
 SIMULATOR = target_dir() / "quick" / "highwater-sim"
 PROFILES = [
     "mixed", "reconfiguration", "disks", "clocks", "compaction", "formation", "transactions",
-    "endurance", "tiering", "mirrors", "archive", "racks", "queues",
+    "endurance", "tiering", "mirrors", "archive", "racks", "queues", "slow-drives",
 ]
 # engine/sim/tests/seeds.rs runs the earlier seeds of every profile, in the same tier.
 FIRST_SEED = 26

@@ -49,6 +49,10 @@ def main(words: list[str]) -> None:
         print("scripts/test: HIGHWATER_MUTANTS is set; use scripts/mutants", file=sys.stderr)
         sys.exit(2)
 
+    # With this variable pytest computes whole differences, which takes hours for large lists.
+    # Cargo reads it too. If it went only after the build, the tests would compile everything again.
+    os.environ.pop("CI", None)
+
     plan = collect(words)
     if plan.options.list:
         for item in plan.items:
@@ -68,8 +72,6 @@ def main(words: list[str]) -> None:
     if workers == 1 or plan.options.capture == "no":
         workers = 0
 
-    # With this variable pytest computes whole differences, which takes hours for large lists.
-    os.environ.pop("CI", None)
     defaults = [f"--numprocesses={workers}", f"--seed={plan.options.seed}", "--durations=10"]
     os.execv(sys.executable, [sys.executable, "-m", "pytest", *defaults, *words])
 

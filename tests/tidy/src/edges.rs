@@ -277,6 +277,7 @@ pub const EDGES: &[(&str, &[&str])] = &[
             "highwater-bench-report",
             "highwater-cli",
             "highwater-client",
+            "highwater-times",
             "highwater-wire",
         ],
     ),

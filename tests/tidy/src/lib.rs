@@ -73,6 +73,7 @@ pub const UNSAFE_ALLOWED: &[&str] = &[
     "net/tls/src/aws_lc.rs",
     "net/gssapi/",
     "client/c/",
+    "client/cli-base/src/consume/unread.rs",
     "bench-harness/load/src/clock.rs",
     "/tests/allocations.rs",
 ];
