@@ -343,7 +343,7 @@ impl Producer {
             }
             Err(_) => {
                 self.metadata_wanted.insert(name);
-                self.queue(key).back_off(now.monotonic_ns);
+                self.queue(key).back_off(now.monotonic_ns, 0);
                 None
             }
         }

@@ -202,10 +202,16 @@ impl Queue {
         self.backoff_ms > 0
     }
 
-    /// Keeps everything back until nothing is in flight and the backoff has passed.
-    pub fn back_off(&mut self, now_ns: u64) {
+    /// Keeps everything back until nothing is in flight and the backoff has passed. `at` is the position of
+    /// the batch that has failed.
+    pub fn back_off(&mut self, now_ns: u64, at: usize) {
         self.drain();
-        self.backoff_ms = (self.backoff_ms * 2).clamp(BACKOFF_MIN_MS, BACKOFF_MAX_MS);
+
+        // The batches in flight fail together. Counting each would make one setback cost the longest wait.
+        if at == 0 || mutant("U76") {
+            self.backoff_ms *= 2;
+        }
+        self.backoff_ms = self.backoff_ms.clamp(BACKOFF_MIN_MS, BACKOFF_MAX_MS);
         self.retry_at_ns = now_ns.saturating_add(self.backoff_ms * 1_000_000);
     }
 

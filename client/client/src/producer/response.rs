@@ -193,7 +193,7 @@ impl Producer {
         let is_not_stored = queue.batches[at].uncertain_whole.is_none() || mutant("U42");
 
         if older_pending && queue.has_backed_off() {
-            queue.back_off(now.monotonic_ns);
+            queue.back_off(now.monotonic_ns, at);
         } else if older_pending {
             // The older one was split, which is no reason to wait.
             queue.drain();
@@ -228,6 +228,6 @@ impl Producer {
     fn try_again(&mut self, now: Now, key: Key, at: usize, may_be_stored: bool) {
         let queue = self.queue(key);
         queue.batches[at].may_be_stored |= may_be_stored;
-        queue.back_off(now.monotonic_ns);
+        queue.back_off(now.monotonic_ns, at);
     }
 }

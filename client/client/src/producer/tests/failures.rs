@@ -20,6 +20,22 @@ fn a_record_in_flight_times_out_and_its_late_response_is_ignored() {
     assert_eq!(story.delivered(), [(vec![3], Ok(Some(2)))]);
 }
 
+#[test]
+fn the_backoff_doubles_once_for_all_batches_in_flight() {
+    let mut story = Story::acknowledged();
+    let mut plans = [1, 2, 3, 4, 5].map(|sequence| story.leaves_alone(sequence));
+
+    for backoff_ms in [50, 100, 200] {
+        for plan in plans {
+            story.answer(plan, ErrorCode::NotLeaderOrFollower, -1);
+        }
+        story.later(backoff_ms - 1);
+        assert!(story.poll().is_none(), "the backoff lasts");
+        story.later(1);
+        plans = [1, 2, 3, 4, 5].map(|sequence| story.resends(7, sequence));
+    }
+}
+
 fn to_partition(story: &mut Story, partition: i32) {
     let record = RecordToSend {
         partition: Some(partition),
