@@ -22,7 +22,8 @@ impl Stored {
         match acks {
             Acks::None | Acks::Leader if mutant("B12") => Offset(i64::MAX),
             Acks::All if mutant("B13") => self.durable,
-            Acks::None | Acks::Leader => self.durable,
+            // The other replicas may be faster than this disk.
+            Acks::None | Acks::Leader => self.durable.max(self.committed),
             Acks::All => self.committed,
         }
     }
@@ -130,9 +131,11 @@ mod tests {
         };
         assert_eq!(stored(2, 0), [1, 2], "acks=1");
         assert_eq!(stored(2, 1), [1], "acks=all");
-        assert_eq!(stored(2, 3), [2, 3], "the others are faster than this disk");
+        assert_eq!(stored(2, 3), [3, 2, 3], "a quorum is enough for both");
+
+        waiters.push(Acks::Leader, waiter(4));
         assert_eq!(waiters.bytes(), 10);
-        assert_eq!(waiters.take_behind(Offset(2)).len(), 1);
+        assert_eq!(waiters.take_behind(Offset(3)).len(), 1);
         assert_eq!(waiters.bytes(), 0);
 
         for end in [4, 5, 6] {
