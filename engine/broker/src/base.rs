@@ -15,6 +15,7 @@ pub mod import;
 pub mod jobs;
 pub mod log_facts;
 pub mod log_map;
+pub mod lookup_line;
 pub mod memory_budget;
 pub mod message;
 pub mod meters;

@@ -31,6 +31,7 @@ use crate::base::identity::NodeIdentity;
 use crate::base::jobs::Jobs;
 use crate::base::log_facts::{Leadership, LogFacts, Tenant};
 use crate::base::log_map::LogMap;
+use crate::base::lookup_line::LookupLine;
 use crate::base::message::{CoreCounters, Message};
 use crate::base::meters::Meters;
 use crate::base::offline::OfflinePartitions;
@@ -99,6 +100,7 @@ pub struct Core {
     pub tiers: Tiering,
     /// Lookups by time that wait for the bucket.
     pub bucket_lookups: Vec<PendingLookup>,
+    pub lookup_line: LookupLine,
     pub logs: LogMap<LogFacts>,
     /// Reads of whole batches that are under way, and who waits for them.
     pub reads: Slab<PendingRead>,

@@ -29,6 +29,7 @@ use crate::base::connections::Connections;
 use crate::base::identity::NodeIdentity;
 use crate::base::jobs::Jobs;
 use crate::base::log_map::LogMap;
+use crate::base::lookup_line::LookupLine;
 use crate::base::memory_budget::request_bytes_max;
 use crate::base::message::{CoreCounters, Message};
 use crate::base::meters::Meters;
@@ -147,6 +148,7 @@ impl Shard {
                 connections: Connections::new(config, accounts),
                 tiers: tiering::of_core(config, parts.group_id_seed),
                 bucket_lookups: Vec::new(),
+                lookup_line: LookupLine::default(),
                 audit: AuditState::default(),
                 unpacking: Unpacking::new(request_bytes_max(config)),
                 node: parts.node,

@@ -82,7 +82,7 @@ pub use ledger::{
     Cut, LedgerError, LedgerFlush, LedgerImage, MarksLedger, PartitionMarks, forget_former_process,
 };
 pub use log::{Hole, LogConfig, LogId, PartitionSpec, Quorum};
-pub use lookup::{BACKGROUND_LOOKUP, Lookup};
+pub use lookup::{BACKGROUND_LOOKUP, LOOKUPS_IN_FLIGHT_MAX, Lookup};
 pub use marks::{Mark, PartitionKey};
 pub use read::{ReadError, ReadOutcome, ReadPiece};
 pub use recovery::{RecoverError, RecoveryReport};

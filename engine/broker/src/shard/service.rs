@@ -381,6 +381,7 @@ impl Service for Shard {
         self.split(now, out).1.fetch(Fetches::expire);
         self.produces.expire(&mut self.core, now, out);
         self.queries.expire(&mut self.core, now, out);
+        self.queries.resume_line(&mut self.core, out);
         self.split(now, out).1.notify(Event::Tick);
         inquiries::tick(
             &self.core,
@@ -420,6 +421,7 @@ impl Service for Shard {
             self.fetches.next_deadline_ns(),
             self.produces.next_deadline_ns(),
             self.queries.deadline_ns(),
+            core.lookup_line.deadline_ns(),
             core.store.next_deadline_ns(),
             self.coordinators.deadline_ns(),
             self.queues.deadline_ns,

@@ -4,8 +4,9 @@
 use highwater_base::ErrorCode;
 use highwater_base::transaction::Isolation;
 use highwater_port::Outbox;
-use highwater_store::{LogId, Lookup};
+use highwater_store::{LOOKUPS_IN_FLIGHT_MAX, LogId, Lookup};
 
+use super::Queries;
 use super::in_bucket::{may_wait, wait};
 use crate::base::message::{Message, QueryResult, ReplyTo};
 use crate::base::reads::{PendingLookup, PendingRead};
@@ -13,6 +14,9 @@ use crate::base::timestamp_lookup::{SearchError, TimeSearch};
 use crate::base::unpacking::{Waiting, WaitingSearch};
 use crate::core::Core;
 use crate::core::reader::{self, Read, Seek};
+
+/// The line leaves a quarter of the store's places to coordinators, queues and compaction.
+const LINE_READS_MAX: usize = LOOKUPS_IN_FLIGHT_MAX / 4 * 3;
 
 /// Searches on until the record is found, there is none, or the disk has to be waited for.
 pub(super) fn look_up(
@@ -44,8 +48,7 @@ pub(super) fn look_up(
 
         match read_on(core, reply_to, log, search, out) {
             Lookup::Pending => return None,
-            // Retriable: too many look-ups are under way, or the tail cache is exhausted.
-            Lookup::Busy => return Some(QueryResult::Error(ErrorCode::LeaderNotAvailable)),
+            Lookup::Busy => return wait_in_line(core, reply_to, log, search),
             Lookup::Empty if search.begin_again() => {}
             Lookup::Empty => break,
             Lookup::Ready(slice) => match visit(core, reply_to, log, &mut search, slice.bytes()) {
@@ -65,6 +68,46 @@ pub(super) fn look_up(
         timestamp: found.map_or(-1, |found| found.timestamp),
         leader_epoch: found.map_or(-1, |found| found.leader_epoch),
     })
+}
+
+/// Queues a search for which the store has no place or no memory. Returns the reply if the line is full.
+fn wait_in_line(
+    core: &mut Core,
+    reply_to: ReplyTo,
+    log: LogId,
+    search: TimeSearch,
+) -> Option<QueryResult> {
+    let lookup = PendingLookup {
+        reply_to,
+        log,
+        key: core.store.key(log),
+        search,
+    };
+    let is_queued = core.lookup_line.push(core.meters.now_ns(), lookup);
+    (!is_queued).then_some(QueryResult::Error(ErrorCode::LeaderNotAvailable))
+}
+
+impl Queries {
+    /// Goes on with the first searches in the line, as far as there is room for their reads.
+    pub fn resume_line(&mut self, core: &mut Core, out: &mut Outbox<Message>) {
+        core.lookup_line.retry_later(core.meters.now_ns());
+
+        // A search that still finds no memory goes to the end of the line, so each gets one try.
+        for _ in 0..core.lookup_line.count().min(LINE_READS_MAX) {
+            if core.reads.len() >= LINE_READS_MAX {
+                return;
+            }
+            let it = core.lookup_line.pop().expect("it was counted");
+            let reply = if core.store.key(it.log) == it.key && core.stop.is_active() {
+                look_up(core, it.reply_to, it.log, it.search, out)
+            } else {
+                Some(QueryResult::Error(ErrorCode::NotLeaderOrFollower))
+            };
+            if let Some(reply) = reply {
+                self.reply(core, it.reply_to, reply, out);
+            }
+        }
+    }
 }
 
 /// The batches in which a search goes on.

@@ -1,6 +1,7 @@
 //! Queries of single partitions, answered by a shard on a disk in memory.
 
 use highwater_base::Now;
+use highwater_port::Service;
 use highwater_store::StoreConfig;
 
 use super::*;
@@ -53,6 +54,34 @@ fn a_topic_deleted_during_a_timestamp_look_up_is_answered_as_unknown() {
     let sent = shard.settle();
     assert!(sent.contains("UnknownTopicOrPartition"), "{sent}");
     assert_eq!(shard.shard.core.reads.len(), 0);
+}
+
+#[test]
+fn more_look_ups_than_places_wait_for_their_turn() {
+    let mut shard = cold_shard(&[]);
+    let queries = Vec::from_iter((0..200).map(|at| (0, by_time(at * 5))));
+    let mut sent = shard.query_all(&queries);
+    assert!(shard.shard.core.lookup_line.count() > 0);
+
+    while let Some(at_ns) = shard.shard.core.lookup_line.deadline_ns() {
+        sent += &shard.settle();
+        shard.now.monotonic_ns = at_ns;
+        sent += &shard.step(|shard, now, out| shard.on_timer(now, out));
+    }
+    sent += &shard.settle();
+    for at in 0..200 {
+        let reply = format!("({at}, Offset {{ offset: {},", (at + 1) / 2);
+        assert!(sent.contains(&reply), "{reply} is not in {sent}");
+    }
+}
+
+#[test]
+fn a_look_up_in_line_ends_with_its_topic() {
+    let mut shard = cold_shard(&[]);
+    shard.query_all(&vec![(0, by_time(15)); 100]);
+    shard.delete_topic();
+    let sent = shard.settle();
+    assert_eq!(sent.matches("Error(").count(), 100, "{sent}");
 }
 
 #[test]

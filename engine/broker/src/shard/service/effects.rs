@@ -179,6 +179,7 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
         StoreEvent::FormatRaised(result) => owners.metadata.node().log.format_raised(result),
         StoreEvent::LookupRead { lookup, result } => {
             read_done(owners, cx, lookup, result);
+            cx.queries.resume_line(cx.core, cx.out);
         }
         StoreEvent::Located { log } => cx.fetches.touch(log),
         StoreEvent::FileWritten { ticket, result } => {
