@@ -240,11 +240,28 @@ impl Store {
         if self.logs[log].compacted.is_some() {
             self.remove_below(log, self.live_start(log));
         }
+        self.apply_retention(now, log);
+    }
+
+    fn apply_retention(&mut self, now: Now, log: LogId) {
         let state = &self.logs[log];
-        let start = state
-            .decides_retention
-            .then(|| self.retention_start(now, log, Limits::of(state.config.retention())));
-        if let Some(start) = start.flatten() {
+        let mut limits = Limits::of(state.config.retention());
+        let active = state.segments.active();
+
+        // A follower takes its log start from the leader, which removes its sealed segments. It only has to
+        // look after an active segment that lies wholly before that start.
+        if !state.decides_retention {
+            limits.upto = self.log_start(log);
+            if active.is_none_or(|it| it.next_offset > limits.upto) {
+                return;
+            }
+        }
+
+        // The active segment can only go once the journal has flushed its records to it.
+        if active.is_some_and(|it| it.youngest_ms() < limits.retention.oldest_ms(now)) {
+            self.settle_soon(log);
+        }
+        if let Some(start) = self.retention_start(now, log, limits) {
             self.expire_below(log, start);
         }
     }

@@ -88,6 +88,28 @@ fn one_write_makes_the_appends_of_many_logs_durable() {
 }
 
 #[test]
+fn retention_does_not_wait_until_the_journal_flushes_by_itself() {
+    let config = StoreConfig {
+        journal_settle_ms: 60_000,
+        ..test_config()
+    };
+    let (mut world, logs) = prepared(config, Quorum::OfOne);
+    rounds(&mut world, &logs, 3);
+    assert_eq!(world.store.settled_end(logs[0]), Offset(2));
+
+    let expired = LogConfig {
+        retention_ms: 1,
+        ..LogConfig::default()
+    };
+    world.store.set_config(logs[0], expired);
+    for _ in 0..3 {
+        world.pass_ms(1000);
+        world.settle();
+    }
+    assert_eq!(world.store.log_start(logs[0]), Offset(5));
+}
+
+#[test]
 fn two_logs_and_large_appends_go_straight_into_their_segments() {
     let (mut world, logs) = prepared(test_config(), Quorum::OfOne);
     rounds(&mut world, &logs[..2], 1);

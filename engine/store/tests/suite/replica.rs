@@ -110,6 +110,34 @@ fn what_is_not_committed_outlives_retention_and_a_restart() {
 }
 
 #[test]
+fn a_follower_removes_an_active_segment_that_the_leader_has_expired() {
+    const MONTH_MS: u64 = 30 * 24 * 3600 * 1000;
+    let (mut world, log) = replica(test_config());
+    for _ in 0..3 {
+        world.append(log, &Batch::of(1, 900)).expect("room");
+        world.settle();
+    }
+    commit(&mut world, log, 3);
+
+    for (start, segments) in [(2, 1), (3, 0)] {
+        world.store.follow_log_start(log, Offset(start));
+        for _ in 0..3 {
+            world.pass_ms(MONTH_MS);
+            world.settle();
+        }
+        assert_eq!(world.store.log_start(log), Offset(start));
+        assert_eq!(world.store.segments(log).count(), segments);
+    }
+
+    world.append(log, &Batch::of(1, 900)).expect("room");
+    world.settle();
+    let image = world.restart(test_config(), Keep::Nothing);
+    let recovered = world.recover(&image, replica_spec(small_segments()));
+    let (_, report) = recovered.expect("recovers");
+    assert_eq!((report.log_start, report.end), (Offset(3), Offset(4)));
+}
+
+#[test]
 fn a_full_disk_takes_nothing_back_that_other_replicas_may_have() {
     let (mut world, log) = replica(test_config());
     world.disk.full = true;
