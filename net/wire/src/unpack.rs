@@ -6,8 +6,11 @@
 //! Between two pieces the unpacker may rest as long as its host likes.
 
 use std::hash::Hasher;
+use std::ops::Range;
 
-use flate2::{Crc, Decompress, FlushDecompress, Status};
+use flate2::Crc;
+use sirocco::Format;
+use sirocco::inflate::Decoder;
 use twox_hash::XxHash32;
 #[cfg(feature = "zstd")]
 use zstd::zstd_safe::{DCtx, InBuffer, OutBuffer, ResetDirective, get_error_name};
@@ -20,6 +23,9 @@ const PIECE_BYTES: usize = 64 << 10;
 const KEPT_BYTES_MAX: usize = 4 << 20;
 
 const GZIP_COST: usize = 4;
+const GZIP_PIECE_BYTES: usize = PIECE_BYTES / GZIP_COST;
+/// Pieces follow each other in a buffer of this size, because later ones refer to the 32 KiB before them.
+const GZIP_BUFFER_BYTES: usize = 192 << 10;
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b, 8];
 const GZIP_HEADER_BYTES: usize = 10;
 const GZIP_TRAILER_BYTES: usize = 8;
@@ -65,7 +71,9 @@ pub struct Unpacker {
     /// See [`Unpacker::take_work`].
     work: usize,
     out: Vec<u8>,
-    inflate: Option<Decompress>,
+    inflate: Option<Box<Decoder>>,
+    /// The bytes of the current gzip member that are in `out`.
+    inflated: usize,
     crc: Crc,
     #[cfg(feature = "zstd")]
     zstd: Option<DCtx<'static>>,
@@ -84,6 +92,7 @@ impl Default for Unpacker {
             work: 0,
             out: Vec::new(),
             inflate: None,
+            inflated: 0,
             crc: Crc::new(),
             #[cfg(feature = "zstd")]
             zstd: None,
@@ -162,15 +171,15 @@ impl Unpacker {
             #[cfg(not(feature = "zstd"))]
             Codec::Zstd => return Err(CompressionError::ZstdMissing),
         };
-        let (bytes, is_stored) = piece;
+        let bytes = piece.len();
         self.unpacked += bytes as u64;
         self.work = self.work.saturating_add(bytes * self.cost());
         if self.unpacked > self.bytes_max {
             return Err(self.too_large());
         }
-        match is_stored {
-            true => Ok(&packed[self.at - bytes..self.at]),
-            false => Ok(&self.out[..bytes]),
+        match self.codec {
+            Codec::None => Ok(&packed[piece]),
+            _ => Ok(&self.out[piece]),
         }
     }
 
@@ -212,54 +221,51 @@ impl Unpacker {
         }
     }
 
-    /// How many bytes come next, and whether they lie behind `at` in the packed ones instead of in
-    /// the buffer.
-    fn all(&mut self, packed: &[u8]) -> (usize, bool) {
-        let left = packed.len() - self.at;
-        self.at = packed.len();
-        (left, true)
+    /// Where the next piece is among the packed bytes. The codecs return its place in the buffer.
+    fn all(&mut self, packed: &[u8]) -> Range<usize> {
+        std::mem::replace(&mut self.at, packed.len())..packed.len()
     }
 
-    fn gzip(&mut self, packed: &[u8]) -> Result<(usize, bool), CompressionError> {
-        self.make_room(PIECE_BYTES);
-        loop {
-            match self.stage {
-                Stage::Start => {
-                    self.gzip_header(packed)?;
-                    self.crc.reset();
-                    match &mut self.inflate {
-                        Some(inflate) => inflate.reset(false),
-                        None => self.inflate = Some(Decompress::new(false)),
-                    }
-                    self.stage = Stage::Body;
-                }
-                Stage::Body => {
-                    let inflate = self.inflate.get_or_insert_with(|| Decompress::new(false));
-                    let before = (inflate.total_in(), inflate.total_out());
-                    let rest = packed.get(self.at..).unwrap_or_default();
-                    let status = inflate
-                        .decompress(
-                            rest,
-                            &mut self.out[..PIECE_BYTES / GZIP_COST],
-                            FlushDecompress::None,
-                        )
-                        .map_err(|error| damaged(Codec::Gzip, error))?;
-                    let used = (inflate.total_in() - before.0) as usize;
-                    let bytes = (inflate.total_out() - before.1) as usize;
-                    self.at += used;
-                    self.crc.update(&self.out[..bytes]);
-                    if status == Status::StreamEnd {
-                        self.end_gzip_member(packed)?;
-                    } else if used == 0 && bytes == 0 {
-                        return Err(self.ends_early());
-                    }
-                    if bytes > 0 {
-                        return Ok((bytes, false));
-                    }
-                }
-                Stage::End => return Ok((0, false)),
+    fn gzip(&mut self, packed: &[u8]) -> Result<Range<usize>, CompressionError> {
+        self.make_room(GZIP_BUFFER_BYTES);
+        while self.stage != Stage::End {
+            if self.stage == Stage::Start {
+                self.gzip_header(packed)?;
+                self.crc.reset();
+                self.inflate.iter_mut().for_each(|it| it.reset());
+                (self.inflated, self.stage) = (0, Stage::Body);
+            }
+
+            let piece = self.inflate_piece(packed)?;
+            if !piece.is_empty() {
+                return Ok(piece);
             }
         }
+        Ok(0..0)
+    }
+
+    fn inflate_piece(&mut self, packed: &[u8]) -> Result<Range<usize>, CompressionError> {
+        let new = || Box::new(Decoder::new(Format::Deflate));
+        let inflate = self.inflate.get_or_insert_with(new);
+        if self.inflated + GZIP_PIECE_BYTES > GZIP_BUFFER_BYTES {
+            self.inflated -= inflate.make_room(&mut self.out);
+        }
+
+        let rest = packed.get(self.at..).unwrap_or_default();
+        let buffer = &mut self.out[..self.inflated + GZIP_PIECE_BYTES];
+        let progress = inflate.decompress(rest, buffer, true);
+        let progress = progress.map_err(|error| damaged(Codec::Gzip, error))?;
+        self.crc.update(progress.output);
+        self.at += progress.consumed;
+
+        let piece = self.inflated..self.inflated + progress.output.len();
+        self.inflated = piece.end;
+        if progress.done {
+            self.end_gzip_member(packed)?;
+        } else if piece.is_empty() {
+            return Err(self.ends_early());
+        }
+        Ok(piece)
     }
 
     /// Passes over the header of a member (RFC 1952).
@@ -300,11 +306,11 @@ impl Unpacker {
     }
 
     #[cfg(feature = "zstd")]
-    fn zstd(&mut self, packed: &[u8]) -> Result<(usize, bool), CompressionError> {
+    fn zstd(&mut self, packed: &[u8]) -> Result<Range<usize>, CompressionError> {
         self.make_room(PIECE_BYTES);
         if self.stage == Stage::End && self.at == packed.len() {
             self.give_back();
-            return Ok((0, false));
+            return Ok(0..0);
         }
         // A window takes memory only as it is filled.
         let is_wide = |context: &DCtx<'_>| {
@@ -337,7 +343,7 @@ impl Unpacker {
                 _ => Stage::Body,
             };
             if bytes > 0 || (self.stage == Stage::End && self.at == packed.len()) {
-                return Ok((bytes, false));
+                return Ok(0..bytes);
             }
             if self.at == packed.len() {
                 return Err(self.ends_early());
@@ -345,7 +351,7 @@ impl Unpacker {
         }
     }
 
-    fn lz4(&mut self, packed: &[u8]) -> Result<(usize, bool), CompressionError> {
+    fn lz4(&mut self, packed: &[u8]) -> Result<Range<usize>, CompressionError> {
         if self.stage == Stage::Start {
             self.lz4 = self.lz4_header(packed)?;
             self.stage = Stage::Body;
@@ -388,10 +394,10 @@ impl Unpacker {
                 content.write(&self.out[..bytes]);
             }
             if bytes > 0 {
-                return Ok((bytes, false));
+                return Ok(0..bytes);
             }
         }
-        Ok((0, false))
+        Ok(0..0)
     }
 
     /// The head of a frame: magic, flags, block size, perhaps the length of all, checksum.
@@ -423,7 +429,7 @@ impl Unpacker {
         })
     }
 
-    fn snappy(&mut self, packed: &[u8]) -> Result<(usize, bool), CompressionError> {
+    fn snappy(&mut self, packed: &[u8]) -> Result<Range<usize>, CompressionError> {
         if self.stage == Stage::Start {
             self.stage = Stage::Body;
             if !packed.starts_with(XERIAL_MAGIC) {
@@ -436,15 +442,15 @@ impl Unpacker {
             let length = u32::from_be_bytes(self.take_array(packed)?);
             let block = self.take(packed, length as usize)?;
             let piece = self.snappy_block(block)?;
-            if piece.0 > 0 {
+            if !piece.is_empty() {
                 return Ok(piece);
             }
         }
         self.give_back();
-        Ok((0, false))
+        Ok(0..0)
     }
 
-    fn snappy_block(&mut self, block: &[u8]) -> Result<(usize, bool), CompressionError> {
+    fn snappy_block(&mut self, block: &[u8]) -> Result<Range<usize>, CompressionError> {
         let broken = |error| damaged(Codec::Snappy, error);
         let length = snap::raw::decompress_len(block).map_err(broken)?;
         if self.unpacked + length as u64 > self.bytes_max {
@@ -462,6 +468,6 @@ impl Unpacker {
         self.make_room(length);
         let out = &mut self.out[..length];
         let bytes = snap::raw::Decoder::new().decompress(block, out);
-        bytes.map(|bytes| (bytes, false)).map_err(broken)
+        bytes.map(|bytes| 0..bytes).map_err(broken)
     }
 }

@@ -1,7 +1,11 @@
 //! What Kafka's Java client unpacks is unpacked, and what it cannot read is refused.
 
-use std::io::Write;
+use std::io::{Read, Write};
 
+use flate2::Compression;
+use flate2::read::GzDecoder;
+use flate2::write::GzEncoder;
+use highwater_base::prng::Prng;
 use highwater_wire::compression::{Codec, CompressionError, compress, decompress};
 use highwater_wire::unpack::Unpacker;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
@@ -76,6 +80,30 @@ fn gzip_members_follow_each_other_and_what_is_none_is_left_alone() {
         unpack(Codec::Gzip, &wrong).is_err(),
         "its checksum is wrong"
     );
+}
+
+/// The reference is flate2, which has another implementation.
+#[test]
+fn gzip_gives_the_same_as_another_decoder_also_for_corrupt_streams() {
+    let mut random = Prng::new(1);
+    for round in 0..300 {
+        let mut plain =
+            vec![0; random.below(if round % 10 == 0 { 600_000 } else { 3000 }) as usize];
+        let symbols = 1 + random.below(256);
+        plain.fill_with(|| random.below(symbols) as u8);
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::new(round % 7));
+        encoder.write_all(&plain).expect("in memory");
+        let mut packed = encoder.finish().expect("in memory");
+        assert!(unpack(Codec::Gzip, &packed).expect("unpacks") == plain);
+
+        let at = 10 + random.below(packed.len() as u64 - 10) as usize;
+        packed[at] ^= 1 << random.below(8);
+        let is_valid = GzDecoder::new(&packed[..])
+            .read_to_end(&mut Vec::new())
+            .is_ok();
+        let unpacked = unpack(Codec::Gzip, &packed).ok();
+        assert!(unpacked == is_valid.then_some(plain), "round {round}");
+    }
 }
 
 #[test]
