@@ -179,7 +179,6 @@ fn handle_store_event(owners: &mut Owners, cx: &mut Context<'_>, event: StoreEve
         StoreEvent::FormatRaised(result) => owners.metadata.node().log.format_raised(result),
         StoreEvent::LookupRead { lookup, result } => {
             read_done(owners, cx, lookup, result);
-            cx.queries.resume_line(cx.core, cx.out);
         }
         StoreEvent::Located { log } => cx.fetches.touch(log),
         StoreEvent::FileWritten { ticket, result } => {
@@ -288,6 +287,7 @@ fn read_done(
             }
         }
     }
+    cx.queries.resume_line(cx.core, cx.out);
 }
 
 /// An operator's command arrives as a query, which also responds. Other parts perform it.
