@@ -19,6 +19,8 @@ pub const FRAME_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Space an idle inbox or outbox may keep for reuse.
 const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A response that lacks so many bytes is worth a read of its own.
+const LENT_FROM_BYTES: usize = 64 * 1024;
 
 /// What the framing has to know about a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,6 +215,27 @@ impl Connection {
         self.inbox.extend_from_slice(bytes);
     }
 
+    /// Lends the body of a response that still lacks many bytes, so that the driver can read into its spare
+    /// capacity. Nothing else may be handed in before [`Connection::return_body`].
+    pub fn lend_body(&mut self) -> Option<Vec<u8>> {
+        let (response, missing) = self.arriving.as_mut()?;
+        if *missing < LENT_FROM_BYTES {
+            return None;
+        }
+        response.body.reserve((*missing).min(KEPT_BYTES_MAX));
+        Some(std::mem::take(&mut response.body))
+    }
+
+    /// Takes a lent body back, to which a read has appended `count` bytes.
+    pub fn return_body(&mut self, mut body: Vec<u8>, count: usize) {
+        let (response, missing) = self.arriving.as_mut().expect("a body was lent");
+
+        // The read may have gone on into the next response.
+        let own = count.min(*missing);
+        self.inbox.extend(body.drain(body.len() - (count - own)..));
+        (response.body, *missing) = (body, *missing - own);
+    }
+
     /// Takes the body of a response back, for a later one.
     pub fn recycle(&mut self, body: Vec<u8>) {
         self.bodies.give(body);
@@ -395,6 +418,31 @@ mod tests {
         }
         assert_eq!(seen, [(7, b"first".to_vec()), (8, b"second".to_vec())]);
         assert_eq!(connection.outstanding(), 0);
+    }
+
+    #[test]
+    fn a_read_into_a_lent_body_may_go_on_into_the_next_response() {
+        let large = Vec::from_iter((0..3 * LENT_FROM_BYTES).map(|at| (at % 251) as u8));
+        let bytes = [frame(0, &large), frame(1, b"second")].concat();
+
+        // The read ends before the response, with it, and at each byte of the next one.
+        for end in large.len()..=bytes.len() {
+            let mut connection = Connection::new("me");
+            send(&mut connection, PLAIN, 7, b"");
+            send(&mut connection, PLAIN, 8, b"");
+            connection.handle_bytes(&bytes[..100]);
+            assert_eq!(connection.poll_response(), Ok(None));
+
+            let mut body = connection.lend_body().expect("it lacks much");
+            body.extend_from_slice(&bytes[100..end]);
+            connection.return_body(body, end - 100);
+            assert_eq!(connection.lend_body(), None, "it lacks little");
+
+            connection.handle_bytes(&bytes[end..]);
+            let next = || connection.poll_response().expect("in order");
+            let bodies = Vec::from_iter(std::iter::from_fn(next).map(|it| it.body));
+            assert!(bodies == [&large[..], b"second"], "{end}");
+        }
     }
 
     #[test]

@@ -323,13 +323,12 @@ impl Reader for Half {
             with(|state| {
                 let stream = state.streams.get_mut(&self.0.0);
                 let stream = stream.expect("it is open while it is read");
-                let count = stream.received.len().min(buffer.len());
+                let count = stream.received.len().min(buffer.capacity() - buffer.len());
                 if count == 0 && !stream.is_closed {
                     stream.reader = Some(context.waker().clone());
                     return Poll::Pending;
                 }
-                buffer[..count].copy_from_slice(&stream.received[..count]);
-                stream.received.drain(..count);
+                buffer.extend(stream.received.drain(..count));
                 Poll::Ready(Some(count))
             })
         });

@@ -134,13 +134,28 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// More than ten bytes.
+    #[inline(always)]
     pub fn varlong(&mut self, field: &'static str) -> Result<i64, DecodeError> {
+        // Nearly all fields of a record have one or two bytes.
+        let (value, rest) = match *self.bytes {
+            [only @ ..0x80, ref rest @ ..] => (u64::from(only), rest),
+            [low, high @ ..0x80, ref rest @ ..] => {
+                (u64::from(low & 0x7f) | u64::from(high) << 7, rest)
+            }
+            _ => (self.long_varlong(field)?, self.bytes),
+        };
+        self.bytes = rest;
+        Ok((value >> 1) as i64 ^ -((value & 1) as i64))
+    }
+
+    /// The bits of a varint, before their zigzag decoding.
+    fn long_varlong(&mut self, field: &'static str) -> Result<u64, DecodeError> {
         let mut value = 0u64;
         for shift in (0..70).step_by(7) {
             let byte = self.take(1, field)?[0];
             value |= u64::from(byte & 0x7f).checked_shl(shift).unwrap_or(0);
             if byte & 0x80 == 0 {
-                return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
+                return Ok(value);
             }
         }
         Err(DecodeError::Invalid {

@@ -392,27 +392,40 @@ async fn connect<R: Runtime>(
 }
 
 async fn read(link: Rc<Link>, mut reader: impl Reader) {
-    let mut buffer = vec![0; FIRST_READ_BYTES];
-    while let Some((result, returned)) = reader.read(buffer, link.ended()).await {
-        buffer = returned;
+    let mut buffer = Vec::with_capacity(FIRST_READ_BYTES);
+    loop {
+        // Without TLS, the rest of a large response needs no copy.
+        let lend = || link.connection.borrow_mut().lend_body();
+        let body = link.tls.is_none().then(lend).flatten();
+        let is_body = body.is_some();
+        let target = body.unwrap_or_else(|| std::mem::take(&mut buffer));
+        let Some((result, mut filled)) = reader.read(target, link.ended()).await else {
+            return;
+        };
+
         link.liveness.note_read();
-        match result {
-            Ok(0) => link.lost("the broker closed it".to_string()),
-            Ok(count) => {
-                let bytes = buffer.get_mut(..count).unwrap_or_default();
-                match &link.tls {
-                    None => link.take_in(bytes),
-                    Some(tls) => tls
-                        .borrow_mut()
-                        .receive(bytes, &mut |it| link.take_in(it))
-                        .unwrap_or_else(|why| link.lost(why)),
-                }
-                // monoio shortens the buffer to what it has read, but reads into its whole capacity.
-                if count >= FIRST_READ_BYTES && buffer.capacity() < READ_BYTES {
-                    buffer.resize(READ_BYTES, 0);
-                }
-            }
-            Err(error) => link.lost(error.to_string()),
+        let count = match result {
+            Ok(0) => return link.lost("the broker closed it".to_string()),
+            Ok(count) => count,
+            Err(error) => return link.lost(error.to_string()),
+        };
+        if is_body {
+            link.connection.borrow_mut().return_body(filled, count);
+            link.take_in(&[]);
+            continue;
+        }
+
+        match &link.tls {
+            None => link.take_in(&filled),
+            Some(tls) => tls
+                .borrow_mut()
+                .receive(&mut filled, &mut |it| link.take_in(it))
+                .unwrap_or_else(|why| link.lost(why)),
+        }
+        buffer = filled;
+        buffer.clear();
+        if count >= FIRST_READ_BYTES {
+            buffer.reserve_exact(READ_BYTES);
         }
     }
 }

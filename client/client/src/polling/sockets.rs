@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -11,10 +11,11 @@ use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use rustix::buffer::spare_capacity;
 use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, SocketFlags, SocketType};
+use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, recv};
 
 use crate::driver::{Reader, Transfer, Writer, unless};
 
@@ -151,20 +152,18 @@ impl Socket {
         }
     }
 
-    async fn read_some(&self, buffer: &mut [u8]) -> io::Result<usize> {
+    async fn read_some(&self, buffer: &mut Vec<u8>) -> io::Result<usize> {
         loop {
             self.readable.wait().await;
-            match (&self.stream).read(buffer) {
-                Ok(count) => {
+            match recv(&self.stream, spare_capacity(buffer), RecvFlags::empty()) {
+                Ok((count, _)) => {
                     // A short read has emptied the socket, which saves the read that would say so.
-                    let may_have_more = count == buffer.len() || self.has_ended.get();
+                    let may_have_more = buffer.len() == buffer.capacity() || self.has_ended.get();
                     self.readable.is_ready.set(may_have_more);
                     return Ok(count);
                 }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.readable.is_ready.set(false);
-                }
-                Err(error) => return Err(error),
+                Err(Errno::WOULDBLOCK) => self.readable.is_ready.set(false),
+                Err(error) => return Err(error.into()),
             }
         }
     }

@@ -71,14 +71,14 @@ pub(super) async fn handshake(
             return Ok(session);
         }
         received = match reader
-            .read(vec![0; FIRST_READ_BYTES], ended.as_mut())
+            .read(Vec::with_capacity(FIRST_READ_BYTES), ended.as_mut())
             .await
             .ok_or(LATE)?
         {
             (Ok(0) | Err(_), _) => {
                 Err("the broker closed the connection; does this listener use TLS?".into())
             }
-            (Ok(count), mut bytes) => session.receive(&mut bytes[..count], &mut |_| {}),
+            (Ok(_), mut bytes) => session.receive(&mut bytes, &mut |_| {}),
         };
     }
 }

@@ -119,7 +119,7 @@ pub(crate) async fn on_thread<R: Runtime, T: Send + 'static>(
 
 /// The receiving direction of a stream.
 pub trait Reader: 'static {
-    /// Reads what there is into the front of `buffer`: at least a byte, or 0 at the end.
+    /// Appends what there is to `buffer`, within its spare capacity: at least a byte, or 0 at the end.
     fn read(
         &mut self,
         buffer: Vec<u8>,

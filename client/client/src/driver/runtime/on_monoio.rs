@@ -8,6 +8,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use monoio::buf::IoBufMut;
 use monoio::io::{CancelableAsyncReadRent, CancelableAsyncWriteRentExt, Canceller, Splitable};
 use monoio::net::TcpStream;
 use monoio::net::tcp::{TcpOwnedReadHalf, TcpOwnedWriteHalf};
@@ -96,8 +97,10 @@ impl Reader for TcpOwnedReadHalf {
         ended: impl Future<Output = ()>,
     ) -> Transfer<usize, Vec<u8>> {
         let canceller = CANCELLERS.with_borrow_mut(Vec::pop).unwrap_or_default();
-        let operation = self.cancelable_read(buffer, canceller.handle());
-        until_ended(operation, canceller, ended).await
+        let spare = buffer.len()..buffer.capacity();
+        let operation = self.cancelable_read(buffer.slice_mut(spare), canceller.handle());
+        let (result, spare) = until_ended(operation, canceller, ended).await?;
+        Some((result, spare.into_inner()))
     }
 }
 

@@ -3,13 +3,12 @@
 //! Readiness is waited for and then the socket is tried, so there is nothing to take back when an
 //! operation is given up.
 
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, ReadBuf};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
@@ -87,12 +86,11 @@ impl Writer for OwnedWriteHalf {
 }
 
 /// Unlike `try_read`, this takes a short read for an empty socket, which saves a call for each response.
-async fn read_some(half: &mut OwnedReadHalf, buffer: &mut [u8]) -> io::Result<usize> {
-    let mut buffer = ReadBuf::new(buffer);
+async fn read_some(half: &mut OwnedReadHalf, buffer: &mut Vec<u8>) -> io::Result<usize> {
     loop {
-        match poll_fn(|cx| Pin::new(&mut *half).poll_read(cx, &mut buffer)).await {
+        match half.read_buf(buffer).await {
             Err(error) if is_not_ready(&error) => {}
-            settled => return settled.map(|()| buffer.filled().len()),
+            settled => return settled,
         }
     }
 }
