@@ -1,6 +1,6 @@
 //! Vectors that are used again, so that a steady load does not allocate.
 
-const COUNT_MAX: usize = 64;
+const COUNT_MAX: usize = 1024;
 const BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug)]

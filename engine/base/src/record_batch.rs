@@ -72,6 +72,13 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     out
 }
 
+/// Computes the CRC of a whole batch, and writes it into the header.
+pub fn renew_crc(batch: &mut [u8]) -> u32 {
+    let crc = crc32c(&batch[CRC_COVERED_FROM..]);
+    batch[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
+    crc
+}
+
 impl BatchHeader {
     /// Reads the header at the front of `bytes` and checks every field that can be checked without
     /// the records: magic, lengths, counts. The CRC is [`BatchHeader::verify_crc`]'s.
@@ -135,7 +142,14 @@ impl BatchHeader {
 
     /// Writes the header to the front of a whole batch, with the length and the CRC of that batch. Returns
     /// the header as written.
-    pub fn seal(mut self, batch: &mut [u8]) -> BatchHeader {
+    pub fn seal(self, batch: &mut [u8]) -> BatchHeader {
+        let mut sealed = self.write_without_crc(batch);
+        sealed.crc = renew_crc(batch);
+        sealed
+    }
+
+    /// [`BatchHeader::seal`] for a caller that changes the header later, and then calls [`renew_crc`].
+    pub fn write_without_crc(mut self, batch: &mut [u8]) -> BatchHeader {
         self.batch_length = (batch.len() - LENGTH_PREFIX_BYTES) as i32;
         let fields: [&[u8]; 13] = [
             &self.base_offset.to_be_bytes(),
@@ -157,8 +171,6 @@ impl BatchHeader {
             batch[at..at + field.len()].copy_from_slice(field);
             at += field.len();
         }
-        self.crc = crc32c(&batch[CRC_COVERED_FROM..]);
-        batch[CRC_AT..CRC_AT + 4].copy_from_slice(&self.crc.to_be_bytes());
         self
     }
 

@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use highwater_base::record_batch::{ATTRIBUTE_TRANSACTIONAL, HEADER_BYTES};
+use highwater_base::record_batch::{ATTRIBUTE_TRANSACTIONAL, HEADER_BYTES, renew_crc};
 use highwater_base::{BatchHeader, Timestamp};
 
 use crate::compression::{Codec, CompressionError, compress};
@@ -46,6 +46,7 @@ pub struct RecordHeader<'a> {
     pub value: Option<&'a [u8]>,
 }
 
+#[inline(always)]
 fn nullable<'a>(
     reader: &mut Reader<'a>,
     field: &'static str,
@@ -319,7 +320,7 @@ impl RecordBatchBuilder {
     /// The finished batch, uncompressed, with base offset 0.
     #[must_use]
     pub fn finish(&self) -> Vec<u8> {
-        self.with_header(Codec::None, self.batch.clone())
+        with_crc(self.with_header(Codec::None, self.batch.clone()))
     }
 
     /// The finished batch, compressed.
@@ -327,28 +328,28 @@ impl RecordBatchBuilder {
     /// # Errors
     /// What the codec's library reports.
     pub fn finish_compressed(&self, codec: Codec) -> Result<Vec<u8>, CompressionError> {
-        if codec == Codec::None {
-            return Ok(self.finish());
-        }
-        let body = compress(codec, self.batch.get(HEADER_BYTES..).unwrap_or_default())?;
-        let mut batch = Vec::with_capacity(HEADER_BYTES + body.len());
-        batch.resize(HEADER_BYTES, 0);
-        batch.extend_from_slice(&body);
-        Ok(self.with_header(codec, batch))
+        self.clone().into_batch(codec)
     }
 
     /// Like [`RecordBatchBuilder::finish_compressed`]; what is not compressed is not copied either.
     ///
     /// # Errors
     /// What the codec's library reports.
-    pub fn into_batch(mut self, codec: Codec) -> Result<Vec<u8>, CompressionError> {
-        match codec {
-            Codec::None => {
-                let batch = std::mem::take(&mut self.batch);
-                Ok(self.with_header(codec, batch))
-            }
-            Codec::Gzip | Codec::Snappy | Codec::Lz4 | Codec::Zstd => self.finish_compressed(codec),
+    pub fn into_batch(self, codec: Codec) -> Result<Vec<u8>, CompressionError> {
+        self.into_batch_without_crc(codec).map(with_crc)
+    }
+
+    /// The same for a caller that changes the header later, and then calls [`renew_crc`].
+    ///
+    /// # Errors
+    /// What the codec's library reports.
+    pub fn into_batch_without_crc(mut self, codec: Codec) -> Result<Vec<u8>, CompressionError> {
+        let mut batch = std::mem::take(&mut self.batch);
+        if codec != Codec::None {
+            let body = compress(codec, batch.get(HEADER_BYTES..).unwrap_or_default())?;
+            batch = [&[0; HEADER_BYTES], &body[..]].concat();
         }
+        Ok(self.with_header(codec, batch))
     }
 
     /// Writes the header into the room at the front of `batch`, which an empty one lacks.
@@ -370,9 +371,14 @@ impl RecordBatchBuilder {
             base_sequence: sequence,
             record_count: self.count,
         };
-        header.seal(&mut batch);
+        header.write_without_crc(&mut batch);
         batch
     }
+}
+
+fn with_crc(mut batch: Vec<u8>) -> Vec<u8> {
+    renew_crc(&mut batch);
+    batch
 }
 
 /// Bytes that [`put_varlong`] takes for a value.

@@ -246,12 +246,12 @@ impl<R: Runtime> ProducerHandle<R> {
         let token = self.shared.token_next.get();
         let now = self.shared.client.now();
         let metadata = self.shared.client.inner.metadata.borrow();
-        self.shared
-            .core
-            .borrow_mut()
-            .send(now, &metadata, topic, record, token)?;
+        let mut core = self.shared.core.borrow_mut();
+        core.send(now, &metadata, topic, record, token)?;
         self.shared.token_next.set(token + 1);
-        self.shared.work.notify();
+        if core.take_new_batch() {
+            self.shared.work.notify();
+        }
         Ok(token)
     }
 

@@ -2,9 +2,8 @@
 
 use std::fmt::Display;
 
-use highwater_base::crc::crc32c;
 use highwater_base::record_batch::{
-    ATTRIBUTE_CODEC_MASK, ATTRIBUTE_TRANSACTIONAL, CRC_COVERED_FROM, HEADER_BYTES,
+    ATTRIBUTE_CODEC_MASK, ATTRIBUTE_TRANSACTIONAL, CRC_COVERED_FROM, HEADER_BYTES, renew_crc,
 };
 use highwater_base::{BatchHeader, Timestamp};
 use highwater_wire::compression::Codec;
@@ -20,7 +19,6 @@ use crate::record::RecordToSend;
 const PRODUCER_ID_AT: usize = 43;
 const PRODUCER_EPOCH_AT: usize = 51;
 const BASE_SEQUENCE_AT: usize = 53;
-const CRC_AT: usize = CRC_COVERED_FROM - 4;
 /// Records of a batch that is taken whole: each costs a token, whatever the batch's size is.
 const COPIED_RECORDS_MAX: i32 = 1 << 22;
 
@@ -32,7 +30,7 @@ pub(super) struct OpenBatch {
     created_ns: u64,
 }
 
-/// A batch whose bytes are final but for identity and sequence.
+/// A batch whose bytes are final but for identity, sequence and CRC. It gets those when it is sent.
 #[derive(Debug)]
 pub(super) struct Batch {
     /// Names the batch within its producer.
@@ -101,7 +99,7 @@ impl OpenBatch {
 
     pub fn close(self, id: u64, codec: Codec) -> Result<Batch, (ClientError, Vec<u64>, usize)> {
         let budget_bytes = self.builder.bytes();
-        match self.builder.into_batch(codec) {
+        match self.builder.into_batch_without_crc(codec) {
             Ok(bytes) => Ok(Batch::new(
                 id,
                 bytes,
@@ -190,7 +188,6 @@ impl Batch {
         copy[PRODUCER_ID_AT..BASE_SEQUENCE_AT + 4].fill(0xff);
         let attributes = header.attributes & ATTRIBUTE_CODEC_MASK;
         copy[CRC_COVERED_FROM..CRC_COVERED_FROM + 2].copy_from_slice(&attributes.to_be_bytes());
-        renew_crc(&mut copy);
         let tokens = (first_token..first_token + count as u64).collect();
         Ok(Batch::new(id, copy, tokens, bytes.len(), now_ns))
     }
@@ -212,11 +209,6 @@ impl Batch {
         renew_crc(bytes);
         self.sequence = Some(sequence);
     }
-}
-
-fn renew_crc(bytes: &mut [u8]) {
-    let crc = crc32c(&bytes[CRC_COVERED_FROM..]);
-    bytes[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
 }
 
 /// The sequence `count` records after `sequence`; Kafka wraps from 2^31-1 to 0.

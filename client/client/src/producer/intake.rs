@@ -100,8 +100,17 @@ impl Producer {
         let budget_bytes = open.bytes() - before;
         self.queued_bytes += budget_bytes;
         self.queued_records += 1;
-        self.ready.insert(key);
+        if before == 0 {
+            self.ready.insert(key);
+            self.has_new_batch = true;
+        }
         (added, budget_bytes)
+    }
+
+    /// Whether a record has begun a batch since the last call. One that joins a batch changes nothing about
+    /// what [`Producer::poll_request`] and [`Producer::next_deadline_ns`] return.
+    pub fn take_new_batch(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_batch)
     }
 
     /// Adds every topic to [`Producer::take_metadata_wanted`].

@@ -89,6 +89,8 @@ pub struct Producer {
     ready: BTreeSet<Key>,
     /// A copy of `ready` to iterate over, empty between calls.
     candidates: Vec<Key>,
+    /// See [`Producer::take_new_batch`].
+    has_new_batch: bool,
     requests: LookupMap<u64, Request>,
     /// By broker: the end of the last pause that it has asked for.
     throttles: BTreeMap<i32, u64>,
@@ -133,6 +135,7 @@ impl Producer {
             by_name: BTreeMap::new(),
             ready: BTreeSet::new(),
             candidates: Vec::new(),
+            has_new_batch: false,
             requests: LookupMap::default(),
             throttles: BTreeMap::new(),
             spare_parts: Spares::default(),

@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 
 use highwater_base::limits::PRODUCER_BATCHES_MAX;
 use highwater_base::mutants::mutant;
+use highwater_base::record_batch::renew_crc;
 
 use super::batch::{Batch, OpenBatch, sequence_after};
 use crate::calls::ProducerIdentity;
@@ -108,6 +109,8 @@ impl Queue {
             self.sequence_next = sequence_after(self.sequence_next, batch.tokens.len());
             batch.ordinal = self.ordinal_next;
             self.ordinal_next += 1;
+        } else if batch.sequence.is_none() {
+            renew_crc(&mut batch.bytes);
         }
         if let Some(Ok(next)) = &mut self.condition
             && batch.expected_offset < 0

@@ -36,6 +36,19 @@ fn the_backoff_doubles_once_for_all_batches_in_flight() {
     }
 }
 
+#[test]
+fn only_the_first_record_of_a_batch_is_news_for_the_driver() {
+    let mut story = Story::idempotent();
+    for _ in 0..2 {
+        story.value();
+        assert!(story.producer.take_new_batch());
+        story.value();
+        assert!(!story.producer.take_new_batch());
+        let (plan, _) = story.poll().expect("a request");
+        story.answer(plan, ErrorCode::None, 0);
+    }
+}
+
 fn to_partition(story: &mut Story, partition: i32) {
     let record = RecordToSend {
         partition: Some(partition),
