@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::Read;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use highwater_base::prng::Prng;
 
@@ -18,6 +18,7 @@ pub const VALUE_BYTES: RangeInclusive<u64> = STAMP_BYTES as u64..=64 << 20;
 pub const DEFAULT_BYTES: usize = 1024;
 /// How much of a payload file is used. No batch is larger.
 const FILE_BYTES_MAX: u64 = 64 << 20;
+const NOISE_WORDS: usize = 128;
 
 /// What values hold, as the user names it.
 #[derive(Clone, Debug, PartialEq)]
@@ -171,6 +172,25 @@ impl fmt::Display for Payload {
     }
 }
 
+/// Fills `bytes` with the same noise again and again, each time under another random mask. No codec finds a
+/// repetition in that, and it is several times faster than drawing every word.
+fn fill_randomly(bytes: &mut [u8], seed: u64) {
+    static NOISE: LazyLock<[u64; NOISE_WORDS]> = LazyLock::new(|| {
+        let mut random = Prng::new(0);
+        std::array::from_fn(|_| random.next_u64())
+    });
+
+    let (noise, mut random) = (&*NOISE, Prng::new(seed));
+    let (words, rest) = bytes.as_chunks_mut::<8>();
+    for some in words.chunks_mut(NOISE_WORDS) {
+        let mask = random.next_u64();
+        for (word, noise) in some.iter_mut().zip(noise) {
+            *word = (noise ^ mask).to_le_bytes();
+        }
+    }
+    random.fill(rest);
+}
+
 /// Makes the values of one producer.
 #[derive(Clone, Debug)]
 pub struct Values {
@@ -219,11 +239,8 @@ impl Values {
                     Some(pool) => self.random.below(*pool),
                     None => self.random.next_u64(),
                 };
-                let mut random = Prng::new(seed);
                 let filled = ((self.bytes as f64 * share) as usize).max(STAMP_BYTES);
-                let (words, rest) = self.buffer[STAMP_BYTES..filled].as_chunks_mut::<8>();
-                words.fill_with(|| random.next_u64().to_le_bytes());
-                rest.fill_with(|| random.next_u64() as u8);
+                fill_randomly(&mut self.buffer[STAMP_BYTES..filled], seed);
 
                 // A larger value has left random bytes there.
                 self.buffer[filled..self.dirty.max(filled)].fill(0);

@@ -31,6 +31,8 @@ struct Acknowledged {
 #[derive(Default)]
 pub struct Waiting {
     due: RefCell<Due>,
+    /// The records of one delivery. It is empty between calls.
+    settled: RefCell<Vec<Sent>>,
     /// Until it is set, records count nowhere.
     pub recorder: RefCell<Option<Rc<RefCell<Recorder>>>>,
     pub outstanding: Cell<usize>,
@@ -125,9 +127,12 @@ impl Waiting {
     }
 
     pub fn settle(&self, delivery: &Delivery, times: Option<StageTimes>) {
-        let mut due = self.due.borrow_mut();
-        let records = delivery.tokens.iter().filter_map(|token| due.take(*token));
-        let records = records.inspect(|_| self.outstanding.update(|count| count - 1));
+        // A batch's records are scattered over the queue. In a loop of their own, the cache misses overlap.
+        let (mut due, mut settled) = (self.due.borrow_mut(), self.settled.borrow_mut());
+        settled.extend(delivery.tokens.iter().filter_map(|token| due.take(*token)));
+        self.outstanding.update(|count| count - settled.len());
+
+        let records = settled.drain(..);
         match &delivery.outcome {
             Ok(_) => self.succeeded(delivery.partition, records, times),
             Err(error) => {
