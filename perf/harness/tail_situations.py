@@ -38,6 +38,18 @@ PAUSE_S, LIMIT_S = 0.1, 180
 Meter = Callable[[], float] | None
 
 
+@contextlib.contextmanager
+def beside(load: subprocess.Popen[Any], why_ended: Callable[[], str]) -> Iterator[None]:
+    """The load has to last for the whole block, and is killed after it."""
+    with load:
+        try:
+            yield
+            if load.poll() is not None:
+                raise CannotMeasure(why_ended())
+        finally:
+            load.kill()
+
+
 @dataclass
 class Site:
     """One or three nodes of either broker. The first leads all partitions."""
@@ -98,27 +110,18 @@ class Site:
         """Runs a load of `highwater-floor` whenever the timed producer leaves its core idle."""
         load = self.bench.load(tool, "kafka", self.leader, "--topic", name, "--seconds", LOAD_S,
                                *flags, yields=True)
-        with load.process:
-            try:
-                yield
-                if load.process.poll() is not None:
-                    raise CannotMeasure(f"the load on {name} has ended early: {load.result()}")
-            finally:
-                load.process.kill()
+        with beside(load.process, lambda: f"the load on {name} has ended early: {load.result()}"):
+            yield
 
     @contextlib.contextmanager
     def running(self, file: str) -> Iterator[None]:
         """Runs a workload file, on the same terms as `loading`."""
         words = (self.bench.broker, "bench", "run", WORKLOADS / file, "-b", self.leader.address,
                  "--threads=1", "--first-core", self.bench.cores.client, "--quiet")
-        with subprocess.Popen([str(it) for it in words], stdout=subprocess.DEVNULL,
-                              preexec_fn=yield_to_others) as load:
-            try:
-                yield
-                if load.poll() is not None:
-                    raise CannotMeasure(f"the load of {file} has ended early; the reason is above")
-            finally:
-                load.kill()
+        load = subprocess.Popen([str(it) for it in words], stdout=subprocess.DEVNULL,
+                                preexec_fn=yield_to_others)
+        with beside(load, lambda: f"the load of {file} has ended early; the reason is above"):
+            yield
 
     @contextlib.contextmanager
     def repeating(self, action: Callable[[Connection], None]) -> Iterator[None]:
