@@ -351,6 +351,18 @@ impl BufferPool {
         self.bytes_allocated
     }
 
+    /// The bound.
+    #[must_use]
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// Changes the bound, and frees kept buffers that exceed it. Those that are handed out stay.
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+        self.release_free(self.bytes_allocated.saturating_sub(bytes_max));
+    }
+
     fn reclaim(&mut self) {
         let mut at = 0;
         while at < self.retired.len() {

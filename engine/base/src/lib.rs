@@ -22,6 +22,7 @@ pub mod mutants;
 pub mod partitioning;
 pub mod prng;
 pub mod record_batch;
+pub mod spare_memory;
 pub mod text;
 pub mod time;
 pub mod transaction;

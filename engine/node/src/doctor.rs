@@ -320,7 +320,8 @@ fn judge_memory(config: &NodeConfig, limit: &MemoryLimit, cores: usize) -> Check
         Ok(fitted) => fitted,
         Err(error) => return problem("memory", has, &error.to_string()),
     };
-    let budget = MemoryBudget::of(&fitted, cores).total_bytes() as u64;
+    let pools = MemoryBudget::of(&fitted, cores);
+    let budget = pools.total_bytes() as u64;
     let found = format!(
         "{has}; the broker takes at most {} MiB with the defaults on {cores} core(s)",
         budget >> 20
@@ -330,13 +331,13 @@ fn judge_memory(config: &NodeConfig, limit: &MemoryLimit, cores: usize) -> Check
                       requests, a smaller cache; add memory";
         return advice("memory", found, remedy);
     }
-    // Readers of older records live from the page cache: it should get as much again.
-    match budget * 2 <= limit.bytes {
+    // Readers of older records need the read cache and the page cache, which should get as much again.
+    match (budget - pools.read_cache_bytes as u64) * 2 <= limit.bytes {
         true => ok("memory", found),
         false => advice(
             "memory",
             found,
-            "lower tail_cache_mb or receive_buffers_mb, so that half is left for the page cache",
+            "lower tail_cache_mb or receive_buffers_mb, so that half is left for caches",
         ),
     }
 }

@@ -8,7 +8,7 @@ use highwater_base::CoreId;
 use highwater_base::disk::BootDisk;
 use highwater_broker::cluster::copying::COPY_PATH;
 use highwater_broker::cluster::start::check_directory;
-use highwater_broker::identity::{NodeIdentity, NodeSecurity};
+use highwater_broker::identity::{NodeIdentity, NodeSecurity, StoreTotals};
 use highwater_broker::memory_budget::{self, MemoryBudget};
 use highwater_gossip::discovery::Voter;
 use highwater_meta::config::cluster::peer_address;
@@ -127,7 +127,13 @@ fn node_identity(
         bucket: crate::bucket::start(config, cores, Arc::clone(running))?,
         directory: Some(crate::directory_thread::start(&config.data_dir, running)?),
         client_state: Default::default(),
-        store_totals: Default::default(),
+        store_totals: StoreTotals {
+            spare_memory: match config.read_cache_mb {
+                0 => Default::default(),
+                _ => highwater_reactor::watch_memory(cores).map_err(BootError::of)?,
+            },
+            ..StoreTotals::default()
+        },
         log_levels: Arc::new(crate::logging::levels()),
         has_mirrors: Default::default(),
         cluster_id: superblock.cluster_id,
@@ -377,7 +383,7 @@ fn fit_memory(config: &NodeConfig, cores: usize) -> Result<NodeConfig, BootError
         MemoryBudget::of(config, cores),
         MemoryBudget::of(&fitted, cores),
     );
-    if budget != wanted {
+    if budget.total_bytes() < wanted.total_bytes() {
         tracing::warn!(
             limit_mb = limit.bytes >> 20,
             set_by = %limit.set_by,
@@ -400,6 +406,7 @@ fn describe_memory(budget: &MemoryBudget, limit: &MemoryLimit, partition_bytes: 
         set_by = %limit.set_by,
         total_mb = budget.total_bytes() >> 20,
         tail_cache_mb = budget.tail_cache_bytes >> 20,
+        read_cache_mb = budget.read_cache_bytes >> 20,
         receive_buffers_mb = budget.receive_bytes >> 20,
         // Cores lend records instead of copying them. The field stays for readers of the JSON log.
         copies_mb = 0,

@@ -351,9 +351,12 @@ metrics! {
     /// Responses that sockets have not accepted; `/v1/connections` shows whose.
     Gauge "highwater_send_queue_bytes" core(|it| it.send_queue_bytes)
         "Responses that are not written to their sockets yet."
-    /// Grows to `tail_cache_mb` and stays there.
+    /// The [cache](sizing.md#the-cache), which grows to `tail_cache_mb` plus `read_cache_mb`, and its part
+    /// that was read from the disk.
     Gauge "highwater_tail_cache_bytes" core(|it| it.tail_cache_bytes)
-        "Memory of append windows and recent records."
+        "Memory of append windows, recent records and history."
+    Gauge "highwater_history_cache_bytes" core(|it| it.history_cache_bytes)
+        "The part of the cache that holds records read from the disk."
     /// Data files, incremental fetch sessions and groups of writes in use.
     Gauge "highwater_open_files" core(|it| it.open_files) "Data files a core has open."
     Gauge "highwater_fetch_sessions" core(|it| it.fetch_sessions) "Incremental fetch sessions."

@@ -282,6 +282,7 @@ pub struct CoreFigures {
     pub send_queue_bytes: u64,
     pub forwarded_bytes: u64,
     pub tail_cache_bytes: u64,
+    pub history_cache_bytes: u64,
     pub open_files: u64,
     pub fetch_sessions: u64,
     pub allocations: u64,

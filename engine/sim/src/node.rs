@@ -87,6 +87,8 @@ fn config(machine: usize, shape: &Shape) -> NodeConfig {
     let mut sets = vec![
         ("node_id", id.as_str()),
         ("tail_cache_mb", "16"),
+        // Nodes with and without a read cache take different paths to a file.
+        ("read_cache_mb", ["16", "0"][machine % 2]),
         ("first_segment_bytes", "65536"),
         ("offsets_topic_partitions", &offsets_partitions),
         ("log_retention_check_interval_ms", "50"),

@@ -1,5 +1,6 @@
-//! Who may keep memory: the buffers of all logs come from one bounded pool, and when it is
-//! exhausted older buffers are taken back, oldest first, then the append windows of logs that rest.
+//! Who may keep memory. The buffers of all logs come from one bounded pool. It holds recent records in the
+//! logs' tails, and history in `chunks`. When it is exhausted, history gives way as long as it has over half
+//! of the pool. Then the oldest recent records go, and at last the append windows of logs that rest.
 //!
 //! Only bytes that are settled leave. A reader that still sends from a buffer keeps it: such memory
 //! is borrowed, and borrowed memory is bounded too, so that slow consumers cannot take the cache away from
@@ -9,11 +10,13 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use highwater_base::buffer::POOL_CLASS_BYTES_MIN;
 use highwater_base::disk::FileId;
 use highwater_base::mutants::mutant;
 use highwater_base::{AlignedBuffer, BufferPool, BufferSlice, Now, Offset};
 
 use crate::append::AppendError;
+use crate::chunks::{ChunkKey, Chunks};
 use crate::log::LogId;
 use crate::log_queue::LogQueue;
 use crate::logs::Logs;
@@ -24,6 +27,12 @@ use crate::tail::WINDOW_BYTES_MAX;
 /// Consumers borrow memory until half of the cache is borrowed, replicas until three quarters are.
 const BORROWED_QUARTERS_CONSUMERS: usize = 2;
 const BORROWED_QUARTERS_REPLICAS: usize = 3;
+/// Those shares, and that of the journal, are of the tail cache and at most so many times as much of the read
+/// cache. A turn may have to go through the list of all that is borrowed.
+const HOLDABLE_TAIL_CACHES: usize = 4;
+/// Chunks that no reader has had yet take at most this fraction of the pool, and at most so many bytes.
+const READ_AHEAD_SHARES: usize = 8;
+const READ_AHEAD_BYTES_MAX: usize = 128 << 20;
 /// All append windows together grow to at most the cache divided by this, so that windows being
 /// filled leave room for those being written and for the readers of the tail.
 const WINDOW_SHARES: usize = 4;
@@ -46,7 +55,8 @@ struct Starvation {
 #[derive(Debug)]
 pub(crate) struct Buffers {
     pool: BufferPool,
-    bytes_max: usize,
+    tail_cache_bytes: usize,
+    pub chunks: Chunks,
     /// One entry per buffer that is no longer an append window, oldest first.
     cached: VecDeque<LogId>,
     /// Logs with an append window, in the order in which they may lose it.
@@ -64,18 +74,32 @@ pub(crate) struct Buffers {
 struct Borrowed {
     /// Still in a tail: log, serial and capacity.
     in_tails: Vec<(LogId, u64, usize)>,
-    /// Taken from a tail while a reader was not done.
+    /// The same for chunks.
+    in_chunks: Vec<(ChunkKey, u64, usize)>,
+    /// Taken from the cache while a reader was not done.
     detached: Vec<Rc<AlignedBuffer>>,
     bytes: usize,
     /// The lists were gone through in this turn.
     swept: bool,
 }
 
+impl Borrowed {
+    fn release(&mut self, buffer: Rc<AlignedBuffer>, pool: &mut BufferPool) {
+        if buffer.is_held() {
+            self.bytes += buffer.capacity();
+            self.detached.push(buffer);
+        } else {
+            pool.give_back(buffer);
+        }
+    }
+}
+
 impl Buffers {
-    pub fn new(bytes_max: usize) -> Buffers {
+    pub fn new(tail_cache_bytes: usize) -> Buffers {
         Buffers {
-            pool: BufferPool::new(bytes_max),
-            bytes_max,
+            pool: BufferPool::new(tail_cache_bytes),
+            tail_cache_bytes,
+            chunks: Chunks::default(),
             cached: VecDeque::with_capacity(CACHED_MIN),
             windows: LogQueue::default(),
             are_windows_in_use: false,
@@ -87,6 +111,31 @@ impl Buffers {
 
     pub fn bytes_allocated(&self) -> usize {
         self.pool.bytes_allocated()
+    }
+
+    /// The memory of which readers and the journal may hold their shares.
+    pub fn holdable_bytes(&self) -> usize {
+        let most = (1 + HOLDABLE_TAIL_CACHES) * self.tail_cache_bytes;
+        self.pool.bytes_max().min(most)
+    }
+
+    /// How many more bytes may be read ahead of readers.
+    pub fn read_ahead_room(&self) -> usize {
+        let most = READ_AHEAD_BYTES_MAX.min(self.pool.bytes_max() / READ_AHEAD_SHARES);
+        most.saturating_sub(self.chunks.unread_bytes())
+    }
+
+    /// Drops the cached bytes of a file, because they change or the file goes.
+    pub fn drop_chunks_of(&mut self, file: FileId) {
+        while let Some(buffer) = self.chunks.pop_of(file) {
+            self.release(buffer);
+        }
+    }
+
+    /// See [`Chunks::end_reservations`].
+    pub fn end_reservations(&mut self, now: Now) {
+        let release = |buffer| self.borrowed.release(buffer, &mut self.pool);
+        self.chunks.end_reservations(now, release);
     }
 
     /// An append has found no memory.
@@ -118,12 +167,7 @@ impl Buffers {
 
     /// Takes back a buffer that no log needs any more; at once, or when its last reader is done.
     pub fn release(&mut self, buffer: Rc<AlignedBuffer>) {
-        if buffer.is_held() {
-            self.borrowed.bytes += buffer.capacity();
-            self.borrowed.detached.push(buffer);
-        } else {
-            self.pool.give_back(buffer);
-        }
+        self.borrowed.release(buffer, &mut self.pool);
     }
 
     /// Undoes [`Buffers::release`] for a buffer that is still held.
@@ -146,7 +190,8 @@ impl Buffers {
         let borrowed = &self.borrowed;
         let in_tails = borrowed.in_tails.iter().map(|(_, _, capacity)| *capacity);
         let detached = borrowed.detached.iter().map(|buffer| buffer.capacity());
-        let bytes: usize = in_tails.chain(detached).sum();
+        let in_chunks = borrowed.in_chunks.iter().map(|(_, _, capacity)| *capacity);
+        let bytes: usize = in_tails.chain(in_chunks).chain(detached).sum();
         assert_eq!(borrowed.bytes, bytes, "borrowed memory is counted");
     }
 
@@ -170,7 +215,7 @@ impl Buffers {
             Reader::Consumer => BORROWED_QUARTERS_CONSUMERS,
             Reader::Replica => BORROWED_QUARTERS_REPLICAS,
         };
-        self.bytes_max / 4 * quarters
+        self.holdable_bytes() / 4 * quarters
     }
 
     fn may_lend(&self, capacity: usize, reader: Reader) -> bool {
@@ -204,6 +249,42 @@ impl Buffers {
             }
             is_borrowed
         });
+    }
+
+    fn reclaim_from_chunks(&mut self) {
+        let borrowed = &mut self.borrowed;
+        borrowed.in_chunks.retain(|&(key, serial, capacity)| {
+            if let Some(chunk) = self.chunks.get_mut(key).filter(|it| it.serial == serial) {
+                chunk.borrowed = chunk.buffer.is_held();
+                if chunk.borrowed {
+                    return true;
+                }
+                if let Some(spent) = self.chunks.pop_spent(key) {
+                    self.pool.give_back(spent);
+                }
+            }
+            borrowed.bytes -= capacity;
+            false
+        });
+    }
+
+    /// Gives up one buffer whose records are in a file, in the order that the module describes.
+    fn evict_records(&mut self, logs: &mut Logs) -> bool {
+        let has_much_history = self.chunks.bytes() > self.pool.bytes_max() / 2 && !mutant("F06");
+        self.evict_useless_chunk()
+            || has_much_history && self.evict_chunk()
+            || self.evict_cached(logs)
+            || self.evict_chunk()
+    }
+
+    fn evict_useless_chunk(&mut self) -> bool {
+        let useless = self.chunks.pop_useless(self.pool.bytes_max() as u64);
+        useless.map(|buffer| self.release(buffer)).is_some()
+    }
+
+    fn evict_chunk(&mut self) -> bool {
+        let oldest = self.chunks.pop_oldest();
+        oldest.map(|buffer| self.release(buffer)).is_some()
     }
 
     fn evict_cached(&mut self, logs: &mut Logs) -> bool {
@@ -255,22 +336,44 @@ impl Buffers {
 }
 
 impl Store {
-    /// An empty buffer, taking from the tails what is needed: older buffers first, oldest first,
-    /// then append windows of logs that rest. `None` when all of it is in use. One buffer that is larger
-    /// than any usual window may exceed the limit, so that every allowed batch can be written and read.
+    /// An empty buffer, for which the cache gives up what is needed. `None` when all of it is in use. One
+    /// buffer that is larger than any usual window may exceed the limit, so that every allowed batch can be
+    /// written and read.
     pub(crate) fn take_buffer(&mut self, capacity: usize) -> Option<Rc<AlignedBuffer>> {
+        // Retention leaves entries in this list, and a pool that never fills would never remove them.
+        let buffers = &mut self.buffers;
+        if buffers.cached.len() > CACHED_MIN + buffers.pool.bytes_max() / POOL_CLASS_BYTES_MIN {
+            buffers.evict_cached(&mut self.logs);
+        }
+
         loop {
             if let Some(buffer) = self.buffers.pool.take(capacity) {
+                self.buffers.chunks.traffic_bytes += buffer.capacity() as u64;
                 return Some(buffer);
             }
             let freed = self.buffers.reclaim_detached()
-                || self.drop_chunk()
-                || self.buffers.evict_cached(&mut self.logs)
+                || self.buffers.evict_records(&mut self.logs)
                 || self.buffers.evict_window(&mut self.logs);
             if !freed {
                 self.settle_all_soon();
                 let is_oversized = capacity > WINDOW_BYTES_MAX;
                 return is_oversized.then(|| self.buffers.pool.take_beyond_limit(capacity))?;
+            }
+        }
+    }
+
+    /// Sets the limit of the pool, and frees cached records to meet it. Returns false if too much is in use;
+    /// the limit is then what the pool has.
+    pub(crate) fn limit_cache(&mut self, bytes: usize) -> bool {
+        let buffers = &mut self.buffers;
+        loop {
+            buffers.pool.set_bytes_max(bytes);
+            if buffers.bytes_allocated() <= bytes {
+                return true;
+            }
+            if !buffers.reclaim_detached() && !buffers.evict_records(&mut self.logs) {
+                buffers.pool.set_bytes_max(buffers.bytes_allocated());
+                return false;
             }
         }
     }
@@ -282,7 +385,7 @@ impl Store {
         needed: usize,
     ) -> Result<Rc<AlignedBuffer>, AppendError> {
         let windows = self.buffers.windows.len() + 1;
-        let share = self.buffers.bytes_max / (WINDOW_SHARES * windows);
+        let share = self.buffers.tail_cache_bytes / (WINDOW_SHARES * windows);
         // The pool rounds up.
         let share = 1 << share.max(1).ilog2();
         let wanted = wanted.min(share).max(needed);
@@ -370,40 +473,43 @@ impl Store {
         may_lend
     }
 
-    /// Whether a part of the checked bytes that hold `offset` may be given to a reader.
-    pub(crate) fn lend_chunk(&mut self, log: LogId, file: FileId, offset: Offset) -> bool {
-        let Some(chunk) = self.lookups.checks.find(log, file, offset) else {
-            return false;
-        };
-        let capacity = chunk.buffer.capacity();
-        if !chunk.borrowed && !self.may_lend(capacity, Reader::Consumer) {
+    /// Whether a chunk may be given to a reader. It counts as borrowed then.
+    pub(crate) fn lend_chunk(&mut self, key: ChunkKey) -> bool {
+        let chunk = self
+            .buffers
+            .chunks
+            .get_mut(key)
+            .expect("the caller has found it");
+        let (serial, capacity) = (chunk.serial, chunk.buffer.capacity());
+        if chunk.borrowed {
+            return true;
+        }
+        if !self.may_lend(capacity, Reader::Consumer) {
             return false;
         }
-        if let Some(chunk) = self.lookups.checks.find_mut(log, file, offset)
-            && !std::mem::replace(&mut chunk.borrowed, true)
-        {
-            let borrowed = &mut self.buffers.borrowed;
-            borrowed.bytes += capacity;
-            borrowed.detached.push(Rc::clone(&chunk.buffer));
-        }
+
+        let buffers = &mut self.buffers;
+        buffers
+            .chunks
+            .get_mut(key)
+            .expect("a sweep removes only borrowed chunks")
+            .borrowed = true;
+        buffers.borrowed.bytes += capacity;
+        buffers.borrowed.in_chunks.push((key, serial, capacity));
         true
     }
 
-    /// Gives up the oldest checked bytes that nobody waits for.
-    pub(crate) fn drop_chunk(&mut self) -> bool {
-        let Some(chunk) = self.lookups.checks.pop_chunk() else {
-            return false;
-        };
-        if !chunk.borrowed {
-            self.buffers.pool.give_back(chunk.buffer);
+    /// No log has the file any more. Returns what it is called on disk.
+    pub(crate) fn detach_segment(&mut self, file: FileId) -> String {
+        if !mutant("F07") {
+            self.buffers.drop_chunks_of(file);
         }
-        // Else it is among the borrowed ones, and free when its reader is done.
-        true
+        self.files.detach(file, &mut self.outbox)
     }
 
     /// Finds out which readers are done.
     pub(crate) fn sweep_borrowed(&mut self) {
-        self.lookups.checks.forget_read_chunks();
+        self.buffers.reclaim_from_chunks();
         self.buffers.reclaim_detached();
         self.buffers.reclaim_from_tails(&mut self.logs);
     }

@@ -4,12 +4,11 @@
 //! KiB: they are read by direct I/O and walked. Each header must continue the one before it (magic,
 //! the segment's epoch, the base offset, a length that leads to the next one), each CRC must be
 //! right, and the last batch must end at the second boundary. Before the first one of a segment its
-//! header block is held against the file's name. What passes is noted ([`Unchecked`]) and goes out by
-//! sendfile from then on, verified by the sender; what does not becomes a hole (`damage`). Who waits
-//! reads again on [`StoreEvent::Located`].
+//! header block is held against the file's name. What passes enters the cache (`chunks`), and what does not
+//! becomes a hole (`damage`). Who waits reads again on [`StoreEvent::Located`].
 //!
-//! The bytes that were checked are kept for a while, so that the reader who waited is given them
-//! and the disk is read once. Of a topic with `verify.on.fetch` nothing else is ever given out.
+//! The segment also notes what has passed ([`Unchecked`]). Such bytes may go out by sendfile, verified by the
+//! sender, when the cache cannot lend them.
 //!
 //! A read that the device refuses is repeated block by block: what cannot be read is damage.
 //!
@@ -19,13 +18,14 @@ use highwater_base::mutants::mutant;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use highwater_base::disk::{DiskError, DiskOperation, FileId};
+use highwater_base::disk::{DiskError, DiskOperation};
 use highwater_base::limits::BLOCK_BYTES;
-use highwater_base::{AlignedBuffer, Now, Offset};
+use highwater_base::{AlignedBuffer, Offset};
 
 use crate::damage::is_damage;
 use crate::log::LogId;
 use crate::segment::SegmentHeader;
+use crate::shutdown::Shutdown;
 use crate::slots::Slots;
 use crate::store::Store;
 use crate::stretch::Stretch;
@@ -41,12 +41,8 @@ const CHECK_SHARES: usize = 128;
 const CHECKS_IN_FLIGHT_MAX: usize = 16;
 /// Readers that wait for a place; for those beyond see `waiting_readers`.
 const CHECKS_WAITING_MAX: usize = 256;
-/// Checked chunks kept for the readers that waited for them.
-const CHUNKS_KEPT: usize = 32;
-/// How long they wait for them.
-const CHUNKS_KEPT_MS: u64 = 1000;
-/// Chunks that are checked ahead of a reader, so that the disk works while the last one is sent.
-const CHECKS_AHEAD: usize = 8;
+/// The chunks that are read ahead of a reader double as it goes on, up to this number.
+const READ_AHEAD_CHUNKS_MAX: usize = 32;
 
 /// What is being read for a check.
 #[derive(Debug)]
@@ -83,6 +79,8 @@ struct CheckRequest {
     /// A reader looks for it.
     offset: Offset,
     purpose: CheckFor,
+    /// How many further chunks the first reader of this one asks for.
+    read_ahead: usize,
 }
 
 #[derive(Debug)]
@@ -92,25 +90,14 @@ struct Check {
     buffer: Rc<AlignedBuffer>,
 }
 
-/// Checked bytes that readers may be given.
-#[derive(Debug)]
-struct Chunk {
-    log: LogId,
-    file: FileId,
-    bytes: TailBuffer,
-    /// Made in this turn: who waits for it has not read yet.
-    fresh: bool,
-}
-
-/// Checks under way and in line, and what they brought.
+/// Checks under way and in line.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     under_way: Slots<Check, CHECKS_IN_FLIGHT_MAX>,
+    /// Those that a reader waits for.
     waiting: VecDeque<(LogId, Offset)>,
-    /// Oldest first.
-    chunks: VecDeque<Chunk>,
-    /// When those that nobody came for are given up.
-    chunks_until_ns: u64,
+    /// Those that read ahead, each with its `read_ahead`. They go after the others.
+    ahead: VecDeque<(LogId, Offset, usize)>,
 }
 
 impl Checks {
@@ -122,74 +109,18 @@ impl Checks {
         !self.waiting.is_empty()
     }
 
-    /// Chunks that nobody was given yet, and those to come.
-    fn unread(&self) -> usize {
-        let kept = self.chunks.iter().filter(|chunk| !chunk.bytes.borrowed);
-        kept.count() + self.waiting.len() + self.under_way.iter().count()
-    }
-
-    pub fn keeps_chunks(&self) -> bool {
-        !self.chunks.is_empty()
-    }
-
-    /// When chunks are to be given up, if there are any.
-    pub fn deadline_ns(&self) -> Option<u64> {
-        self.keeps_chunks().then_some(self.chunks_until_ns)
-    }
-
     pub fn retain_waiting(&mut self, keeps: impl Fn(&LogId) -> bool) {
         self.waiting.retain(|(log, _)| keeps(log));
+        self.ahead.retain(|(log, ..)| keeps(log));
     }
 
-    /// The checked bytes that hold the batch with `offset`.
-    pub fn find(&self, log: LogId, file: FileId, offset: Offset) -> Option<&TailBuffer> {
-        let holds = |chunk: &&Chunk| {
-            chunk.log == log
-                && chunk.file == file
-                && chunk.bytes.first_offset <= offset
-                && offset < chunk.bytes.end_offset
-        };
-        self.chunks.iter().find(holds).map(|chunk| &chunk.bytes)
-    }
-
-    pub fn find_mut(
-        &mut self,
-        log: LogId,
-        file: FileId,
-        offset: Offset,
-    ) -> Option<&mut TailBuffer> {
-        let holds = |chunk: &&mut Chunk| {
-            chunk.log == log
-                && chunk.file == file
-                && chunk.bytes.first_offset <= offset
-                && offset < chunk.bytes.end_offset
-        };
-        let mut chunks = self.chunks.iter_mut();
-        chunks.find(holds).map(|chunk| &mut chunk.bytes)
-    }
-
-    /// The oldest chunk that was there when the turn began.
-    pub fn pop_chunk(&mut self) -> Option<TailBuffer> {
-        let oldest = self.chunks.iter().position(|chunk| !chunk.fresh)?;
-        self.chunks.remove(oldest).map(|chunk| chunk.bytes)
-    }
-
-    /// Lets go of what readers were given and are done with: only the list of what is borrowed and this
-    /// one hold it.
-    pub fn forget_read_chunks(&mut self) {
-        self.chunks.retain(|chunk| {
-            let is_read = chunk.bytes.borrowed
-                && Rc::strong_count(&chunk.bytes.buffer) == 2
-                && !chunk.bytes.buffer.is_lent();
-            chunk.fresh || !is_read
-        });
-    }
-
-    /// The turn is over: whoever waited has read.
-    pub fn age_chunks(&mut self) {
-        for chunk in self.chunks.iter_mut().rev().take_while(|chunk| chunk.fresh) {
-            chunk.fresh = false;
-        }
+    /// A reader needs what may be in line to be read ahead. Returns the `read_ahead` of its chunk.
+    fn overtake(&mut self, log: LogId, offset: Offset) -> usize {
+        let at = self
+            .ahead
+            .iter()
+            .position(|it| (it.0, it.1) == (log, offset));
+        at.and_then(|at| self.ahead.remove(at)).map_or(1, |it| it.2)
     }
 
     fn is_known(&self, log: LogId, offset: Offset) -> bool {
@@ -214,34 +145,42 @@ impl Store {
         }
     }
 
-    /// A reader has come to `offset`, the end of what was checked for it: what follows is checked while
-    /// the reader is busy, as long as that takes no more than half of the room for chunks.
-    pub(crate) fn check_ahead(&mut self, log: LogId, mut offset: Offset) {
-        for _ in 0..CHECKS_AHEAD {
-            if self.lookups.checks.unread() >= CHUNKS_KEPT / 2 {
+    /// Reads so many chunks from `offset` on while a reader is busy with the one before, as far as the cache
+    /// has room for that.
+    pub(crate) fn check_ahead(&mut self, log: LogId, mut offset: Offset, chunks: usize) {
+        let (bytes, next_read_ahead) = (self.check_bytes(), READ_AHEAD_CHUNKS_MAX.min(2 * chunks));
+        let room = self.buffers.read_ahead_room() / bytes as usize;
+        for _ in 0..chunks {
+            let (state, checks) = (&self.logs[log], &self.lookups.checks);
+            let planned =
+                checks.ahead.len() + checks.waiting.len() + checks.under_way.iter().count();
+            if planned >= room || state.tail.find(offset).is_some() {
                 return;
             }
-            let bytes = self.check_bytes();
-            let state = &self.logs[log];
             let Some(stretch) = state.stretch_at(log, offset, bytes) else {
                 return;
             };
-            if state.tail.find(offset).is_some() {
-                return;
-            }
-            let segment = state.segments.holding(offset);
-            let is_unchecked = segment.is_some_and(|it| state.is_unchecked(it, offset));
-            if is_unchecked
-                && self
-                    .lookups
+
+            let is_planned = checks.ahead.iter().any(|it| (it.0, it.1) == (log, offset));
+            if !is_planned && self.lacks(&stretch, offset) {
+                self.lookups
                     .checks
-                    .find(log, stretch.file, offset)
-                    .is_none()
-            {
-                self.check(log, offset);
+                    .ahead
+                    .push_back((log, offset, next_read_ahead));
             }
-            offset = stretch.to.1;
+            let cached = self.buffers.chunks.find(stretch.file, offset);
+            offset = cached.map_or(stretch.to.1, |it| it.end_offset);
         }
+    }
+
+    /// Whether a reader at `offset` would start a check.
+    fn lacks(&self, stretch: &Stretch, offset: Offset) -> bool {
+        let state = &self.logs[stretch.log];
+        let segment = state.segments.holding(offset);
+        let is_unchecked = segment.is_some_and(|it| state.is_unchecked(it, offset));
+        (is_unchecked || self.config.read_cache_bytes > 0)
+            && self.buffers.chunks.find(stretch.file, offset).is_none()
+            && !self.lookups.checks.is_known(stretch.log, offset)
     }
 
     pub(crate) fn check_bytes(&self) -> u64 {
@@ -268,11 +207,37 @@ impl Store {
                 stretch,
                 offset,
                 purpose: CheckFor::Reader,
+                read_ahead: self.lookups.checks.overtake(log, offset),
             };
             if !self.begin_check(slot, request) {
                 return;
             }
             self.lookups.checks.waiting.pop_front();
+        }
+        self.issue_checks_ahead();
+    }
+
+    /// Nobody waits for these, so one that cannot begin is dropped.
+    fn issue_checks_ahead(&mut self) {
+        while !self.lookups.checks.ahead.is_empty()
+            && let Some(slot) = self.lookups.checks.under_way.free()
+            && let Some((log, offset, read_ahead)) = self.lookups.checks.ahead.pop_front()
+        {
+            let bytes = self.check_bytes();
+            let state = self
+                .logs
+                .live(log)
+                .filter(|_| self.shutdown == Shutdown::Serving);
+            let stretch = state.and_then(|state| state.stretch_at(log, offset, bytes));
+            if let Some(stretch) = stretch.filter(|it| self.lacks(it, offset)) {
+                let request = CheckRequest {
+                    stretch,
+                    offset,
+                    purpose: CheckFor::Reader,
+                    read_ahead,
+                };
+                self.begin_check(slot, request);
+            }
         }
     }
 
@@ -285,6 +250,7 @@ impl Store {
             stretch,
             offset: stretch.from.1,
             purpose: CheckFor::Scrubber,
+            read_ahead: 0,
         };
         match stretch.is_first() {
             true => self.read_stage(slot, request, Stage::Header),
@@ -492,7 +458,7 @@ impl Store {
             self.digest(stretch, whole.slice(0, whole.filled()));
         }
         match passes && request.purpose == CheckFor::Reader {
-            true => self.keep_chunk(stretch, whole),
+            true => self.keep_chunk(request, whole),
             false => self.buffers.release(whole),
         }
         let found = self.logs[stretch.log]
@@ -524,45 +490,28 @@ impl Store {
         found.is_empty()
     }
 
-    /// Keeps what was checked for the reader that waits for it.
-    fn keep_chunk(&mut self, stretch: &Stretch, whole: Rc<AlignedBuffer>) {
+    /// Puts what was checked into the cache.
+    fn keep_chunk(&mut self, request: &CheckRequest, whole: Rc<AlignedBuffer>) {
+        let stretch = &request.stretch;
         whole.set_filled((stretch.to.0 - stretch.start()) as usize);
-        while self.lookups.checks.chunks.len() >= CHUNKS_KEPT && self.drop_chunk() {}
-        self.lookups.checks.chunks.push_back(Chunk {
-            log: stretch.log,
-            file: stretch.file,
-            bytes: TailBuffer {
-                written: whole.filled(),
-                buffer: whole,
-                serial: 0,
-                segment_base: stretch.segment_base,
-                file_start: stretch.start(),
-                first_position: stretch.from.0,
-                first_offset: stretch.from.1,
-                end_offset: stretch.to.1,
-                borrowed: false,
-            },
-            fresh: true,
-        });
-    }
+        let bytes = TailBuffer {
+            written: whole.filled(),
+            buffer: whole,
+            serial: 0,
+            segment_base: stretch.segment_base,
+            file_start: stretch.start(),
+            first_position: stretch.from.0,
+            first_offset: stretch.from.1,
+            end_offset: stretch.to.1,
+            borrowed: false,
+        };
 
-    /// Drops the verified bytes of a file that are kept for readers.
-    pub(crate) fn drop_chunks_of(&mut self, log: LogId, file: FileId) {
-        let is_of_file = |chunk: &Chunk| chunk.log == log && chunk.file == file;
-        while let Some(at) = self.lookups.checks.chunks.iter().position(is_of_file) {
-            let chunk = self.lookups.checks.chunks.remove(at).expect("found");
-            // A borrowed buffer returns to the pool when its reader is done.
-            if !chunk.bytes.borrowed {
-                self.buffers.release(chunk.bytes.buffer);
-            }
-        }
-    }
-
-    /// Whoever waited for checked bytes has read them long since.
-    pub(crate) fn drop_old_chunks(&mut self, now: Now) {
-        if now.reached(self.lookups.checks.chunks_until_ns) {
-            while self.drop_chunk() {}
-            self.lookups.checks.chunks_until_ns = now.plus_ms(CHUNKS_KEPT_MS);
+        let verifies = self.logs[stretch.log].config.verify_on_fetch && !mutant("F08");
+        let may_be_kept = self.config.read_cache_bytes > 0 && !verifies;
+        let chunks = &mut self.buffers.chunks;
+        if let Some(replaced) = chunks.insert(stretch.file, bytes, request.read_ahead, may_be_kept)
+        {
+            self.buffers.release(replaced);
         }
     }
 

@@ -2,6 +2,7 @@
 
 use highwater_base::CoreId;
 use highwater_base::allowance::{NodeLimit, Total};
+use highwater_base::spare_memory::SpareMemory;
 use highwater_base::volume::VolumeGauge;
 
 /// Groups of writes that may be under way at once on a core, at most.
@@ -22,8 +23,11 @@ pub enum Barrier {
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
     pub core: CoreId,
-    /// Bound of all buffers: append windows, tail cache, lookup reads.
+    /// The memory that the buffers can count on: append windows, recent records and reads.
     pub tail_cache_bytes: usize,
+    /// They take so much more for recent records and history, as far as `spare_memory` allows.
+    pub read_cache_bytes: usize,
+    pub spare_memory: SpareMemory,
     pub barrier: Barrier,
     /// Set if the journal is on another device, whose writes flush nothing of this one.
     pub journal_barrier: Option<Barrier>,
@@ -70,6 +74,8 @@ impl Default for StoreConfig {
         StoreConfig {
             core: CoreId(0),
             tail_cache_bytes: 64 << 20,
+            read_cache_bytes: 0,
+            spare_memory: SpareMemory::default(),
             barrier: Barrier::DeviceFlush,
             journal_barrier: None,
             is_journal_uncached: false,

@@ -169,7 +169,7 @@ impl Store {
         if offset >= segment.next_offset || mutant("S86") {
             return;
         }
-        self.drop_chunks_of(log, file);
+        self.buffers.drop_chunks_of(file);
         self.drop_tail_through(log, offset);
         self.suspect_in(log, base, position);
     }

@@ -256,7 +256,7 @@ impl Store {
         let prepared = state.segments.prepared.iter().map(|prepared| prepared.file);
         let files = state.segments.iter().map(|segment| segment.file.file);
         for file in files.chain(prepared) {
-            self.files.detach(file, &mut self.outbox);
+            self.detach_segment(file);
         }
         while let Some(buffer) = state.tail.pop_oldest() {
             self.buffers.release(buffer);

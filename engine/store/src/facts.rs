@@ -197,6 +197,12 @@ impl Store {
         self.buffers.bytes_allocated()
     }
 
+    /// The part of that which holds records that were read from the disk.
+    #[must_use]
+    pub fn history_bytes(&self) -> usize {
+        self.buffers.chunks.bytes()
+    }
+
     /// Memory of one log, buffers aside.
     #[must_use]
     pub fn memory_bytes(&self, log: LogId) -> usize {

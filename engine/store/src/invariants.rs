@@ -18,6 +18,8 @@ impl Store {
         }
         assert!(self.outbox.events.is_empty(), "each event is handed over");
         self.buffers.check_invariants();
+        let is_attached = |file| self.files.name(file).is_some();
+        self.buffers.chunks.check_invariants(is_attached);
         for (id, log) in self.logs.iter() {
             log.check_ends();
             log.check_segments();

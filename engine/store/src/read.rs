@@ -8,10 +8,11 @@
 //! an index entry. No piece crosses a hole or the end of what may be read, and no file piece the settled
 //! end.
 //!
-//! The store checks the bytes of a file before it gives them out for the first time (`check`), whoever
-//! wrote them: the read is told to wait, and is then given the checked bytes. A file piece says which
-//! batches it must hold ([`ExpectedBatches`]): the sender verifies them for a consumer, a follower
-//! verifies them itself.
+//! The store checks the bytes of a file before it gives them out (`check`), whoever wrote them: the read is
+//! told to wait, and is then given the checked bytes from the cache. Bytes that were checked before go out as
+//! a file piece if the core has no read cache, or if readers have borrowed all that they may. Such a piece
+//! says which batches it must hold ([`ExpectedBatches`]): the sender verifies them for a consumer, and a
+//! follower verifies them itself.
 
 mod stable;
 
@@ -92,6 +93,16 @@ enum Missing {
     /// It is in the journal, and not in the file yet.
     Unsettled,
     Failed(DiskError),
+}
+
+/// Where a piece should come from that no chunk has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// The tail has it, and may lend it.
+    Tail,
+    /// The cache may lend it after a check.
+    Check,
+    File,
 }
 
 /// Where the read stands.
@@ -245,10 +256,14 @@ impl Store {
         while cursor.offset < end && (cursor.budget > 0 || cursor.must_progress) {
             let from_memory = memory && self.lend(log, cursor.offset, reader);
             let piece = if !from_memory && self.has_chunk(log, cursor.offset) {
-                // What was checked just now was read past the page cache: its file is still cold.
-                self.checked_piece(log, &cursor, upto, memory)
+                Ok(self.checked_piece(log, &cursor, upto, memory))
             } else {
-                self.logs[log].next_piece(&cursor, upto, from_memory)
+                let source = match from_memory {
+                    true => Source::Tail,
+                    false if memory && self.may_cache() => Source::Check,
+                    false => Source::File,
+                };
+                self.logs[log].next_piece(&cursor, upto, source)
             };
             let piece = match piece {
                 Ok(piece) => piece,
@@ -285,21 +300,29 @@ impl Store {
         })
     }
 
-    /// A piece of what was checked just now.
+    /// Whether the core has a read cache, and could lend a further chunk of it.
+    fn may_cache(&mut self) -> bool {
+        self.config.read_cache_bytes > 0
+            && self.may_lend(self.check_bytes() as usize, Reader::Consumer)
+    }
+
+    /// A piece of the chunk that holds the cursor.
     fn checked_piece(
         &mut self,
         log: LogId,
         cursor: &Cursor,
         end: LogEnd,
         memory: bool,
-    ) -> Result<Option<Piece>, Missing> {
-        let state = &self.logs[log];
-        let file = state.segment_with(cursor.offset).file.file;
-        let borrowed = memory && self.lend_chunk(log, file, cursor.offset);
-        let chunk = self.lookups.checks.find(log, file, cursor.offset);
-        // Making room for it may have taken it.
-        let chunk = chunk.ok_or(Missing::Unchecked)?;
+    ) -> Option<Piece> {
+        let file = self.logs[log].segment_with(cursor.offset).file.file;
+        let key = (
+            file,
+            self.buffers.chunks.find(file, cursor.offset)?.first_offset,
+        );
+        let borrowed = memory && self.lend_chunk(key);
+        let chunk = self.buffers.chunks.find(file, cursor.offset)?;
         let chunk_end = chunk.end_offset;
+
         let state = &self.logs[log];
         let segment = state.segment_with(cursor.offset);
         let bound = state.segment_bound(segment, cursor.offset, end);
@@ -314,17 +337,22 @@ impl Store {
             let bound = bound.min((chunk.end_position(), chunk.end_offset));
             file_piece(segment, cursor, start, bound)
         };
-        self.check_ahead(log, chunk_end);
-        Ok(piece)
+
+        if piece
+            .as_ref()
+            .is_some_and(|(_, _, next)| next.1 >= chunk_end)
+        {
+            self.buffers.chunks.note_read(key);
+        }
+        let chunks = self.buffers.chunks.take_read_ahead(key);
+        self.check_ahead(log, chunk_end, chunks);
+        piece
     }
 
-    /// Whether the batch at `offset` is among what was checked and not given out yet.
+    /// Whether a chunk has the batch at `offset`.
     fn has_chunk(&self, log: LogId, offset: Offset) -> bool {
-        if !self.lookups.checks.keeps_chunks() {
-            return false;
-        }
         let file = self.logs[log].segment_with(offset).file.file;
-        self.lookups.checks.find(log, file, offset).is_some()
+        self.buffers.chunks.find(file, offset).is_some()
     }
 
     /// Has what is missing looked up, unless that failed just now.
@@ -437,7 +465,7 @@ impl Log {
         &self,
         cursor: &Cursor,
         end: LogEnd,
-        from_memory: bool,
+        source: Source,
     ) -> Result<Option<Piece>, Missing> {
         let segment = self.segment_with(cursor.offset);
         let bound = self.segment_bound(segment, cursor.offset, end);
@@ -447,7 +475,7 @@ impl Log {
         let position = cursor.position_in(segment);
         if let Some(tail) = self.tail.find(cursor.offset) {
             let start = position.unwrap_or_else(|| position_in(tail, segment, cursor.offset));
-            if from_memory {
+            if source == Source::Tail {
                 return Ok(memory_piece(segment, tail, cursor, start, bound));
             }
             if (self.ends.settled().offset..self.ends.durable().offset).contains(&cursor.offset) {
@@ -464,7 +492,7 @@ impl Log {
         if let Some(error) = failure {
             return Err(Missing::Failed(error));
         }
-        if self.is_unchecked(segment, cursor.offset) {
+        if source == Source::Check || self.is_unchecked(segment, cursor.offset) {
             return Err(Missing::Unchecked);
         }
         let start = match position {

@@ -22,6 +22,7 @@ use std::rc::Rc;
 
 use highwater_base::disk::{DiskError, DiskOperation, FileId, WriteClass};
 use highwater_base::limits::BLOCK_BYTES;
+use highwater_base::mutants::mutant;
 use highwater_base::transaction::Marker;
 use highwater_base::{AlignedBuffer, BatchHeader, Now, Offset, Timestamp};
 
@@ -381,6 +382,23 @@ impl Store {
         Ok(Step::GoesOn)
     }
 
+    /// The cache may have the batches from before their corruption, and a gap has others in their place.
+    fn forget_repaired(&mut self, repair: &Repair) {
+        let state = &mut self.logs[repair.log];
+        let (end, settled) = (repair.end().1, state.ends.settled().offset);
+        while let Some(oldest) = state.tail.buffers.front()
+            && oldest.first_offset < end
+            && oldest.end_offset <= settled
+        {
+            self.buffers
+                .release(state.tail.pop_oldest().expect("it is there"));
+        }
+
+        if let Some(file) = repair.place.file {
+            self.buffers.drop_chunks_of(file);
+        }
+    }
+
     /// The batches are on disk.
     fn take_back_in(&mut self, now: Now, repair: &mut Repair) -> Result<Step, DiskError> {
         let stable = self.stable_end(repair.log);
@@ -389,6 +407,9 @@ impl Store {
             // Retention has taken the segment meanwhile.
             return Err(DiskError::NotFound);
         };
+        if !mutant("F10") {
+            self.forget_repaired(repair);
+        }
         self.count_producers(repair.log);
         for (header, arrival) in &arrivals {
             self.count_arrival(repair.log, header, *arrival);

@@ -446,7 +446,7 @@ impl Store {
             while let Some(buffer) = self.logs[log].tail.pop_oldest_of(segment.base_offset) {
                 self.buffers.release(buffer);
             }
-            let path = self.files.detach(segment.file.file, &mut self.outbox);
+            let path = self.detach_segment(segment.file.file);
             self.remove_later(path);
             let [index, producers] =
                 LogFile::sidecar_paths(&directory, segment.base_offset, segment.epoch);

@@ -276,7 +276,7 @@ impl Store {
             }
             // The leftover must be gone before its name is used again: retries wait until nothing
             // is under way for the log.
-            let path = self.files.detach(segment.file.file, &mut self.outbox);
+            let path = self.detach_segment(segment.file.file);
             self.request_in_background(log, DiskOperation::Remove { path });
             let state = &self.logs[log];
             let [index, producers] =

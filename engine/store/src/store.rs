@@ -16,6 +16,7 @@ use highwater_base::{ClusterId, Epoch, Now, Offset};
 pub use crate::append::{AppendError, Appended};
 use crate::awaited_marks::{AwaitedMark, AwaitedMarks};
 use crate::cache::Buffers;
+use crate::cache_size::CacheSize;
 use crate::checkpoint::FormerCheckpoint;
 use crate::compare::Comparisons;
 pub use crate::config::{BARRIERS_IN_FLIGHT_MAX, Barrier, StoreConfig};
@@ -57,6 +58,7 @@ pub struct Store {
     pub(crate) files: Files,
     /// The memory that the logs share: append windows, the tail cache, and what readers have borrowed.
     pub(crate) buffers: Buffers,
+    pub(crate) cache_size: CacheSize,
     /// The memory of their producer state.
     pub(crate) producer_memory: ProducerMemory,
     /// Snapshots of it that are being encoded.
@@ -125,6 +127,7 @@ impl Store {
         );
         Store {
             buffers: Buffers::new(config.tail_cache_bytes),
+            cache_size: CacheSize::default(),
             group_commit: GroupCommit::new(
                 config.barriers_in_flight_max,
                 Utilization::new(config.writing_bytes.clone()),
@@ -254,7 +257,7 @@ impl Store {
         self.former_checkpoint = FormerCheckpoint::OutOfDate;
         self.buffers.allow_sweep();
         self.buffers.allow_eviction();
-        self.lookups.checks.age_chunks();
+        self.buffers.chunks.end_turn();
         if self.shutdown != Shutdown::Failed {
             self.free_dropped_ids();
             self.issue(now);
@@ -298,7 +301,8 @@ impl Store {
             self.retry_full_disk(now);
             self.trim_if_due(now);
             self.retry_moves(now);
-            self.drop_old_chunks(now);
+            self.buffers.end_reservations(now);
+            self.resize_cache_if_due(now);
             self.wake_readers(now);
             self.prepare_first_journal(now);
             self.housekeep_if_due(now);
@@ -329,7 +333,8 @@ impl Store {
             self.housekeeping
                 .deadline_ns()
                 .map(|at_ns| at_ns.min(self.producer_memory.deadline_ns())),
-            self.lookups.checks.deadline_ns(),
+            self.buffers.chunks.deadline_ns(),
+            self.cache_size_deadline_ns(),
             self.lookups.readers.deadline_ns(),
             self.full_disk.deadline_ns(),
             self.trimming.due_at_ns,

@@ -257,6 +257,9 @@ impl Store {
         segment.next_offset = hole.map_or(offset, |at| at.1.min(offset));
         segment.max_timestamp = to.max_timestamp;
         segment.file.size_bytes = block_ceil(position);
+        if !mutant("F09") {
+            self.buffers.drop_chunks_of(segment.file.file);
+        }
         let cut = DiskOperation::Truncate {
             file: segment.file.file,
             size_bytes: position,

@@ -16,7 +16,7 @@ pub fn memory_limit() -> Option<MemoryLimit> {
 
 /// The same of a system whose files are below `root`.
 fn limit_of(root: &Path) -> Option<MemoryLimit> {
-    let machine = machine_bytes(root).map(|bytes| MemoryLimit {
+    let machine = meminfo_bytes(root, "MemTotal:").map(|bytes| MemoryLimit {
         bytes,
         set_by: "the memory of this machine".to_owned(),
     });
@@ -27,17 +27,16 @@ fn limit_of(root: &Path) -> Option<MemoryLimit> {
         .min_by_key(|limit| limit.bytes)
 }
 
-fn machine_bytes(root: &Path) -> Option<u64> {
+/// `label` includes the colon.
+pub(crate) fn meminfo_bytes(root: &Path, label: &str) -> Option<u64> {
     let info = fs::read_to_string(root.join("proc/meminfo")).ok()?;
-    let total = info
-        .lines()
-        .find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kibibytes: u64 = total.split_whitespace().next()?.parse().ok()?;
+    let value = info.lines().find_map(|line| line.strip_prefix(label))?;
+    let kibibytes: u64 = value.split_whitespace().next()?.parse().ok()?;
     Some(kibibytes << 10)
 }
 
 /// Files with a limit in bytes. Beyond `memory.high` a process is slowed to a standstill.
-const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+pub(crate) const LIMIT_FILES: [&str; 3] = ["memory.max", "memory.high", "memory.limit_in_bytes"];
 
 /// Limits of the process's own group and of each above it.
 fn group_limits(root: &Path) -> Vec<MemoryLimit> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use highwater_base::allowance::Total;
+use highwater_base::spare_memory::SpareMemory;
 use highwater_base::{ClusterId, CoreId};
 use highwater_meta::config::listeners::PLAINTEXT;
 use highwater_meta::config::{Advertise, NodeConfig};
@@ -47,6 +48,7 @@ pub struct StoreTotals {
     pub owed_bytes: Total,
     /// The bytes of large appends on their way to the disk.
     pub writing_bytes: Total,
+    pub spare_memory: SpareMemory,
 }
 
 /// A broker as clients see it: the node, or in direct mode one of its cores.

@@ -50,6 +50,8 @@ const REVOCATION_RELOAD_BYTES: usize = 96 << 20;
 const SHARE_PERCENT: u64 = 75;
 /// The same with the pools that only careless clients fill.
 const TOTAL_PERCENT: u64 = 90;
+/// The read cache gets this fraction of what the other pools leave of that.
+const READ_CACHE_SHARES: u64 = 4;
 /// Reduced defaults for the state of clients take at most one in so many of those bytes.
 const CLIENT_STATE_SHARES: u64 = 3;
 /// What the defaults are not reduced below. Such a node serves a few clients, slowly.
@@ -67,6 +69,8 @@ const CLIENT_STATE_BYTES_MIN: usize = 512 << 10;
 pub struct MemoryBudget {
     /// Recent records, and what waits for the disk (`tail_cache_mb`).
     pub tail_cache_bytes: usize,
+    /// More recent records, and history (`read_cache_mb`).
+    pub read_cache_bytes: usize,
     /// Requests that are being received (`receive_buffers_mb`).
     pub receive_bytes: usize,
     /// Requests that wait, and responses that clients have not read.
@@ -141,6 +145,7 @@ impl MemoryBudget {
             .any(|it| it.protocol.to_ascii_uppercase().ends_with("SSL"));
         MemoryBudget {
             tail_cache_bytes: (config.tail_cache_mb << 20) * cores,
+            read_cache_bytes: (config.read_cache_mb << 20) * cores,
             receive_bytes,
             responses_bytes: receive_bytes / RESPONSE_SHARES,
             unsent_records_bytes: UNSENT_RECORDS_BYTES_MIN
@@ -194,6 +199,7 @@ impl MemoryBudget {
         vec![
             ("process", PROCESS_BYTES),
             ("tail_cache", self.tail_cache_bytes),
+            ("read_cache", self.read_cache_bytes),
             ("receive_buffers", self.receive_bytes),
             ("cores", self.cores_bytes),
             // Cores lend records instead of copying them. The series stays for existing queries.
@@ -250,8 +256,8 @@ pub struct DoesNotFit {
     pub keys: String,
 }
 
-/// The configuration with its defaults reduced to what `limit` has room for, and with the rest of the
-/// memory as the limit of topics and replicas.
+/// The configuration with its defaults reduced to what `limit` has room for. The rest of the memory goes to
+/// the read cache, and to topics and replicas.
 ///
 /// # Errors
 /// What the operator wrote takes more than there is.
@@ -261,6 +267,17 @@ pub fn fit(
     limit: &MemoryLimit,
 ) -> Result<NodeConfig, DoesNotFit> {
     let mut fitted = fit_pools(config, cores, limit)?;
+
+    // An operator who has sized the tail cache expects no further one.
+    if fitted.read_cache_mb == 0 && !fitted.origins.contains_key("tail_cache_mb") {
+        let pools = MemoryBudget::of(&fitted, cores).total_bytes() + fitted.partition_memory_bytes;
+        let rest = (limit.bytes / 100 * TOTAL_PERCENT).saturating_sub(pools as u64);
+        fitted.read_cache_mb = ((rest / READ_CACHE_SHARES) as usize / cores) >> 20;
+        fitted
+            .origins
+            .insert("read_cache_mb".to_owned(), Origin::Memory);
+    }
+
     if fitted.partition_memory_bytes == 0 {
         let pools = MemoryBudget::of(&fitted, cores).total_bytes() as u64;
         let least = limit.bytes / 100 * (100 - TOTAL_PERCENT);
@@ -390,6 +407,11 @@ fn heaviest_keys(config: &NodeConfig, cores: usize) -> String {
             config.tail_cache_mb,
         ),
         (
+            budget.read_cache_bytes,
+            "read_cache_mb",
+            config.read_cache_mb,
+        ),
+        (
             budget.receive_bytes,
             "receive_buffers_mb",
             config.receive_buffers_mb,
@@ -454,6 +476,23 @@ mod tests {
             assert!(mib < 512 || whole <= (mib << 20) * 9 / 10, "{mib}: {whole}");
             assert!(small.receive_buffers_mb << 20 >= 2 * small.frame_bytes_max);
         }
+    }
+
+    #[test]
+    fn the_read_cache_gets_a_quarter_of_what_is_left() {
+        let size = |sets, cores, mib| {
+            let fitted = fit(&configured(sets), cores, &limit(mib)).expect("it fits");
+            fitted.read_cache_mb
+        };
+        assert!((13_000..14_000).contains(&size(&[], 1, 64 << 10)));
+        assert!((1400..1750).contains(&size(&[], 8, 64 << 10)));
+        assert_eq!(size(&[], 1, 1024), 0);
+        assert_eq!(size(&[("tail_cache_mb", "128")], 1, 64 << 10), 0);
+        assert_eq!(size(&[("read_cache_mb", "7")], 1, 64 << 10), 7);
+
+        let too_large = configured(&[("read_cache_mb", "2048")]);
+        let error = fit(&too_large, 1, &limit(1024)).expect_err("it cannot fit");
+        assert!(error.to_string().contains("read_cache_mb (2048"), "{error}");
     }
 
     #[test]

@@ -73,7 +73,8 @@ impl Shard {
     }
 
     fn check_memory(&self) {
-        let cache_bytes = self.core.node.config.tail_cache_mb << 20;
+        let config = &self.core.node.config;
+        let cache_bytes = (config.tail_cache_mb + config.read_cache_mb) << 20;
         let bytes = self.core.store.buffer_bytes();
         assert!(
             bytes <= cache_bytes,

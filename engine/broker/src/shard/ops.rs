@@ -198,6 +198,7 @@ impl Shard {
             send_queue_bytes: gauges.send_queue_bytes as u64,
             forwarded_bytes: self.core.counters.forwarded_bytes,
             tail_cache_bytes: self.core.store.buffer_bytes() as u64,
+            history_cache_bytes: self.core.store.history_bytes() as u64,
             open_files: gauges.open_files as u64,
             fetch_sessions: sessions as u64,
             allocations: gauges.counted.allocations,

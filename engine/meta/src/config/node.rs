@@ -98,6 +98,8 @@ pub struct NodeConfig {
     pub idle_spin_us: u64,
     pub lock_memory: bool,
     pub tail_cache_mb: usize,
+    /// 0 leaves the size to the memory budget.
+    pub read_cache_mb: usize,
     pub connections_max: usize,
     pub connections_per_address_max: usize,
     pub connections_per_principal_max: usize,
@@ -386,6 +388,9 @@ impl NodeConfig {
         }
         if !(16..=1 << 24).contains(&self.tail_cache_mb) {
             return wrong("tail_cache_mb", self.tail_cache_mb, "16 to 16777216");
+        }
+        if self.read_cache_mb > 1 << 24 {
+            return wrong("read_cache_mb", self.read_cache_mb, "0 to 16777216");
         }
         if !(1 << 16..=1 << 30).contains(&self.frame_bytes_max) {
             return wrong(

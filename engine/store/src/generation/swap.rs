@@ -242,8 +242,7 @@ impl Store {
         let compacted = self.logs[log].compacted.take()?;
         let sealed = self.logs.remove(compacted.sealed);
         for segment in sealed.segments.iter() {
-            self.drop_chunks_of(compacted.sealed, segment.file.file);
-            self.files.detach(segment.file.file, &mut self.outbox);
+            self.detach_segment(segment.file.file);
         }
         self.dropped.retired.push(compacted.sealed);
         Some((sealed.directory(), compacted.times))
@@ -274,7 +273,7 @@ impl Store {
         state.ends.move_start(offset);
         state.holes.forget_below(offset);
         for segment in state.segments.remove_below(offset) {
-            let path = self.files.detach(segment.file.file, &mut self.outbox);
+            let path = self.detach_segment(segment.file.file);
             self.remove_later(path);
             let compacted = self.logs[log].compacted.as_mut().expect("it has one");
             compacted.corrupt_files.remove(&segment.base_offset);

@@ -103,8 +103,13 @@ impl Log {
 impl Settling {
     pub fn new(tail_cache_bytes: usize) -> Settling {
         let mut settling = Settling::default();
-        settling.sums.pinned_bytes_max = tail_cache_bytes / 8 * PINNED_EIGHTHS;
+        settling.set_memory(tail_cache_bytes);
         settling
+    }
+
+    /// What is not settled gets its share of so many bytes.
+    pub fn set_memory(&mut self, bytes: usize) {
+        self.sums.pinned_bytes_max = bytes / 8 * PINNED_EIGHTHS;
     }
 
     pub(super) fn logs(&self) -> usize {

@@ -45,7 +45,7 @@ impl Store {
         let in_memory = state
             .tail
             .find(stable)
-            .or_else(|| self.lookups.checks.find(log, segment.file.file, stable));
+            .or_else(|| self.buffers.chunks.find(segment.file.file, stable));
         let (position, offset) = match (in_memory, state.known_position(segment, stable)) {
             (Some(buffer), _) => (position_in(buffer, segment, stable), stable),
             (None, Some(Ok(position))) => (position, stable),

@@ -72,7 +72,7 @@ impl Store {
             let hole = Hole { from, to };
             self.outbox.event(StoreEvent::Damaged { log, hole });
         }
-        self.files.detach(segment.file.file, &mut self.outbox);
+        self.detach_segment(segment.file.file);
         repair.place = repair.place.of_its_own(repair.place.epoch);
         Ok(())
     }
@@ -82,7 +82,7 @@ impl Store {
         let state = &mut self.logs[repair.log];
         if let Some(empty) = state.segments.remove_at(repair.place.at.1) {
             // Nothing was left of it, and its file has no room.
-            self.files.detach(empty.file.file, &mut self.outbox);
+            self.detach_segment(empty.file.file);
         }
         let state = &self.logs[repair.log];
         let (from, end) = (repair.place.at.1, repair.end().1);

@@ -26,6 +26,7 @@ mod log;
 mod preallocation;
 mod producer_charges;
 mod producer_memory;
+mod read_cache;
 mod reads;
 mod recovery;
 mod reload;

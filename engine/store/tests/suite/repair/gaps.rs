@@ -5,14 +5,14 @@ use highwater_base::prng::Prng;
 use highwater_base::record_batch::ATTRIBUTE_TRANSACTIONAL;
 use highwater_base::transaction::{Marker, Outcome, ProducerEpoch};
 use highwater_base::{BatchHeader, Offset};
-use highwater_store::{GapError, Hole, LogId, Loss};
+use highwater_store::{GapError, Hole, LogId, Loss, StoreConfig};
 
 use super::{
     BATCH_BYTES, END, Peer, commit, peer_of, repair, replica, restart, scrub, segments, whole,
 };
 use crate::support::disk::Keep;
 use crate::support::verification::{self, BLOCK, verify};
-use crate::support::{Batch, World};
+use crate::support::{Batch, World, test_config};
 
 fn loss_of(hole: Hole) -> Loss {
     Loss {
@@ -79,6 +79,33 @@ fn only_the_records_of_the_holes_are_lost() {
         assert_eq!(world.store.log_end(log), Offset(END), "seed {seed}");
         assert!(records_of(peer_of(&world, log)) == expected, "seed {seed}");
         assert!(verify(&world.disk).0.damages().is_empty(), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_cache_does_not_serve_the_records_that_a_gap_has_replaced() {
+    for is_history in [false, true] {
+        let (mut world, mut log, mut expected) = whole();
+        if is_history {
+            let config = StoreConfig {
+                read_cache_bytes: 8 << 20,
+                ..test_config()
+            };
+            let image = world.restart(config, Keep::All);
+            log = world.recover(&image, replica()).expect("recovers").0;
+            world.consume(log, 0, 10_000);
+        }
+        corrupt(&mut world, 2);
+        scrub(&mut world);
+
+        let holes = give_up(&mut world, log);
+        assert!(!holes.is_empty());
+        expected.retain(|base, _| !holes.iter().any(|it| (it.from..it.to).contains(base)));
+        let served = world.consume(log, 0, 10_000).into_iter();
+        let served = served
+            .filter(|it| !it.is_control())
+            .map(|it| it.base_offset);
+        assert!(served.eq(expected.into_keys()), "history: {is_history}");
     }
 }
 

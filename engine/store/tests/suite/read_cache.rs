@@ -1,0 +1,241 @@
+//! The read cache: what it keeps, what gives way, and what must leave it.
+
+use highwater_base::disk::DiskOperation;
+use highwater_base::spare_memory::SpareMemory;
+use highwater_base::{Epoch, Offset};
+use highwater_store::{LogConfig, LogId, PartitionSpec, Quorum, ReadError, ReadPiece, StoreConfig};
+
+use crate::support::disk::Keep;
+use crate::support::{Batch, World, spec, test_config};
+
+const MIB: usize = 1 << 20;
+/// With its header, a batch takes about 1/128 MiB.
+const VALUE_BYTES: usize = 8000;
+const BATCHES_PER_MIB: usize = 128;
+
+fn config() -> StoreConfig {
+    StoreConfig {
+        tail_cache_bytes: 4 * MIB,
+        read_cache_bytes: 12 * MIB,
+        ..test_config()
+    }
+}
+
+fn fill(world: &mut World, log: LogId, mib: usize) {
+    for _ in 0..mib * BATCHES_PER_MIB {
+        world.append(log, &Batch::of(1, VALUE_BYTES)).expect("room");
+        world.settle();
+    }
+    let mut events = Vec::new();
+    if world.store.committed_end(log) < world.store.log_end(log) {
+        world
+            .store
+            .commit(log, world.store.log_end(log), &mut events);
+    }
+}
+
+/// Logs that are only on the disk.
+fn cold(specs: &[PartitionSpec], mib: usize) -> (World, Vec<LogId>) {
+    let mut world = World::new(config());
+    for spec in specs {
+        let log = world.create(spec.clone());
+        fill(&mut world, log, mib);
+    }
+    world.shutdown();
+
+    let image = world.restart(config(), Keep::All);
+    let recover = |spec: &PartitionSpec| world.recover(&image, spec.clone()).expect("recovers").0;
+    let logs = specs.iter().map(recover).collect();
+    (world, logs)
+}
+
+fn one_cold(config: LogConfig, mib: usize) -> (World, LogId) {
+    let (world, logs) = cold(&[spec(0, config)], mib);
+    (world, logs[0])
+}
+
+/// What one consumer has cost the device.
+#[derive(Debug, Default, PartialEq)]
+struct Cost {
+    bytes: usize,
+    /// How often it has had to wait.
+    steps: usize,
+}
+
+/// Reads these logs in turn to their ends, all from memory. The device works only while nothing is ready.
+fn consume(world: &mut World, logs: &[LogId]) -> Cost {
+    let (mut offsets, mut cost) = (vec![Offset::ZERO; logs.len()], Cost::default());
+    loop {
+        let (mut pieces, mut waits) = (Vec::new(), false);
+        for (log, offset) in logs.iter().zip(&mut offsets) {
+            match world.store.read(*log, *offset, 64 << 10, true, &mut pieces) {
+                Ok(outcome) => *offset = outcome.next_offset,
+                Err(ReadError::Locating) => waits = true,
+                Err(error) => panic!("{error}"),
+            }
+        }
+        assert!(pieces.iter().all(|it| matches!(it, ReadPiece::Memory(_))));
+        world.end_turn();
+        if !pieces.is_empty() {
+            continue;
+        }
+        if !waits {
+            return cost;
+        }
+
+        cost.steps += 1;
+        for _ in 0..world.pending.len() {
+            if let DiskOperation::Read { len, .. } = world.pending[0].operation {
+                cost.bytes += len;
+            }
+            world.execute(0);
+        }
+    }
+}
+
+#[test]
+fn recent_records_beyond_the_tail_cache_need_no_device() {
+    let mut world = World::new(config());
+    let log = world.create(spec(0, LogConfig::default()));
+    world.tick();
+    fill(&mut world, log, 10);
+    assert_eq!(consume(&mut world, &[log]), Cost::default());
+}
+
+#[test]
+fn history_is_read_once_for_all_its_readers() {
+    let specs = Vec::from_iter((0..6).map(|at| spec(at, LogConfig::default())));
+    let (mut world, logs) = cold(&specs, 1);
+    world.tick();
+
+    // A chunk of this small cache has three batches, and takes the blocks around them too.
+    let first = consume(&mut world, &logs);
+    assert!(first.bytes < 6 * MIB * 5 / 4, "{first:?}");
+    world.expire_chunks();
+    assert_eq!(consume(&mut world, &logs), Cost::default());
+}
+
+#[test]
+fn reading_ahead_grows_until_it_keeps_the_device_busy() {
+    let (mut world, log) = one_cold(LogConfig::default(), 8);
+    world.tick();
+    world.read(log, 0, 1, true).expect("it is there");
+    world.settle();
+    assert!(
+        world.store.history_bytes() <= 2 * (64 << 10),
+        "one chunk is read ahead"
+    );
+
+    // Its 8 MiB are over 250 chunks, of which 16 can be in flight.
+    let cost = consume(&mut world, &[log]);
+    assert!(cost.steps < 40, "{cost:?}");
+}
+
+#[test]
+fn a_replay_leaves_half_of_the_cache_to_recent_records() {
+    let (mut world, old) = one_cold(LogConfig::default(), 24);
+    let live = world.create(spec(1, LogConfig::default()));
+    world.tick();
+    fill(&mut world, live, 4);
+
+    consume(&mut world, &[old]);
+    assert!(world.store.history_bytes() > 7 * MIB);
+    assert_eq!(consume(&mut world, &[live]), Cost::default());
+
+    // History that nobody reads again gives up its half too.
+    fill(&mut world, live, 40);
+    assert_eq!(world.store.history_bytes(), 0);
+}
+
+#[test]
+fn the_cache_follows_the_spare_memory_of_the_host() {
+    let spare = SpareMemory::default();
+    let mut world = World::new(StoreConfig {
+        spare_memory: spare.clone(),
+        ..config()
+    });
+    let log = world.create(spec(0, LogConfig::default()));
+    world.tick();
+    fill(&mut world, log, 20);
+    assert!(world.store.buffer_bytes() > 14 * MIB);
+
+    spare.set_bytes_per_core(-100 << 20);
+    world.pass_ms(250);
+    assert!(
+        world.store.buffer_bytes() > 11 * MIB,
+        "one turn frees little"
+    );
+    (0..20).for_each(|_| world.pass_ms(1));
+    fill(&mut world, log, 8);
+    assert!(world.store.buffer_bytes() <= 4 * MIB);
+
+    spare.set_bytes_per_core(100 << 20);
+    world.pass_ms(250);
+    fill(&mut world, log, 20);
+    assert!(world.store.buffer_bytes() > 14 * MIB);
+}
+
+#[test]
+fn a_topic_that_verifies_each_fetch_keeps_no_history() {
+    let verified = LogConfig {
+        verify_on_fetch: true,
+        ..LogConfig::default()
+    };
+    let (mut world, log) = one_cold(verified, 1);
+    let first = consume(&mut world, &[log]);
+    world.expire_chunks();
+    assert_eq!(world.store.history_bytes(), 0);
+    assert!(consume(&mut world, &[log]).bytes >= MIB, "{first:?}");
+}
+
+#[test]
+fn history_goes_with_its_segments() {
+    let segmented = LogConfig {
+        segment_bytes: 256 << 10,
+        ..LogConfig::default()
+    };
+    let (mut world, log) = one_cold(segmented, 2);
+    consume(&mut world, &[log]);
+    let whole = world.store.history_bytes();
+
+    let half = Offset(BATCHES_PER_MIB as i64);
+    world
+        .store
+        .delete_records(log, half)
+        .expect("it is committed");
+    world.outlast_removals();
+    assert!((1..whole * 2 / 3).contains(&world.store.history_bytes()));
+
+    world.drop_partition(log);
+    world.settle();
+    assert_eq!(world.store.history_bytes(), 0);
+}
+
+#[test]
+fn a_truncation_drops_the_history_of_the_segment_that_it_cuts() {
+    let replica = PartitionSpec {
+        quorum: Quorum::OfSeveral,
+        ..spec(0, LogConfig::default())
+    };
+    let mut world = World::new(config());
+    let log = world.create(replica.clone());
+    for _ in 0..8 {
+        world.append(log, &Batch::of(1, VALUE_BYTES)).expect("room");
+    }
+    world.settle();
+    world.shutdown();
+    let image = world.restart(config(), Keep::All);
+    let (log, _) = world.recover(&image, replica).expect("recovers");
+
+    let read = world
+        .store
+        .read_for_replication(log, Offset(6), MIB, &mut Vec::new());
+    assert_eq!(read, Err(ReadError::Locating));
+    world.await_located();
+    assert!(world.store.history_bytes() > 0);
+
+    world.store.truncate(log, Offset(7), Epoch(0));
+    (0..8).for_each(|_| world.settle());
+    assert_eq!(world.store.log_end(log), Offset(7));
+    assert_eq!(world.store.history_bytes(), 0);
+}
