@@ -24,7 +24,7 @@ const KEPT_BYTES_MAX: usize = 4 << 20;
 
 const GZIP_COST: usize = 4;
 const GZIP_PIECE_BYTES: usize = PIECE_BYTES / GZIP_COST;
-/// Pieces follow each other in a buffer of this size, because later ones refer to the 32 KiB before them.
+/// Pieces follow each other in a buffer of up to this size, because each refers to the 32 KiB before it.
 const GZIP_BUFFER_BYTES: usize = 192 << 10;
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b, 8];
 const GZIP_HEADER_BYTES: usize = 10;
@@ -227,7 +227,6 @@ impl Unpacker {
     }
 
     fn gzip(&mut self, packed: &[u8]) -> Result<Range<usize>, CompressionError> {
-        self.make_room(GZIP_BUFFER_BYTES);
         while self.stage != Stage::End {
             if self.stage == Stage::Start {
                 self.gzip_header(packed)?;
@@ -245,6 +244,7 @@ impl Unpacker {
     }
 
     fn inflate_piece(&mut self, packed: &[u8]) -> Result<Range<usize>, CompressionError> {
+        self.make_room(GZIP_BUFFER_BYTES.min(self.inflated + GZIP_PIECE_BYTES));
         let new = || Box::new(Decoder::new(Format::Deflate));
         let inflate = self.inflate.get_or_insert_with(new);
         if self.inflated + GZIP_PIECE_BYTES > GZIP_BUFFER_BYTES {
