@@ -12,7 +12,6 @@ use highwater_base::transaction::Marker;
 use highwater_base::{BatchHeader, Epoch, Now, Offset, Timestamp};
 
 use crate::index::IndexEntry;
-use crate::journal::SMALL_BATCH_BYTES_MAX;
 use crate::log::{LogEnd, LogId};
 use crate::producer_state::{Arrival, ProducerVerdict, UnknownProducers};
 use crate::segment::{HEADER_BLOCK_BYTES, SEGMENT_BYTES_LIMIT, Stage, block_floor};
@@ -220,9 +219,7 @@ impl Store {
         let base_offset = self.copy_in(log, now, stored, batch, stamp);
         let state = &mut self.logs[log];
         state.tail.was_used = true;
-        if batch.len() > SMALL_BATCH_BYTES_MAX {
-            state.tail.large_batch_end = state.ends.end();
-        }
+        state.tail.note_batch(batch.len(), state.ends.end());
         if stored.is_idempotent() {
             let producers = state.producers.get_or_insert_default();
             let arrival = producers.note(stored, base_offset, now.wall_ms);

@@ -96,11 +96,12 @@ impl GroupCommit {
     /// A group's writes are durable: the next one may have its place.
     fn end_group(&mut self, group: usize, now: Now) {
         self.groups[group].state = GroupState::Free;
-        if group != SETTLING_GROUP {
-            let Group {
-                issued_ns, bytes, ..
-            } = self.groups[group];
-            self.note_time(now, issued_ns, bytes);
+        let Group {
+            issued_ns, bytes, ..
+        } = self.groups[group];
+        match group {
+            SETTLING_GROUP => self.utilization.flushing_bytes = 0,
+            _ => self.note_time(now, issued_ns, bytes),
         }
     }
 
@@ -214,8 +215,9 @@ impl Store {
         entry.bytes = writing
             .map(|log| self.logs[*log].tail.next_write_bytes())
             .sum();
-        if group != SETTLING_GROUP {
-            self.group_commit.utilization.begin(entry.bytes);
+        match group {
+            SETTLING_GROUP => self.group_commit.utilization.flushing_bytes = entry.bytes,
+            _ => self.group_commit.utilization.begin(entry.bytes),
         }
 
         for at in 0..count {

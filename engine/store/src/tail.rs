@@ -12,6 +12,7 @@ use std::rc::Rc;
 use highwater_base::limits::BLOCK_BYTES;
 use highwater_base::{AlignedBuffer, BatchHeader, Offset};
 
+use crate::journal::{SMALL_BATCH_BYTES_MAX, URGENT_BYTES_MAX};
 use crate::log::LogEnd;
 use crate::reload::Loading;
 
@@ -111,6 +112,8 @@ pub(crate) struct Tail {
     pub is_streaming: bool,
     /// Where the last batch ends that is not small.
     pub large_batch_end: Offset,
+    /// Where the last batch ends that is not urgent, such as the full batch of a bulk producer.
+    pub full_batch_end: Offset,
     /// How many claims it still declines: see `in_place`.
     pub declined_claims: u8,
     /// Appended to or read since the store last looked for a window to take: it keeps its own once more.
@@ -121,6 +124,17 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
+    /// A batch of so many bytes was appended, and the log now ends at `end`.
+    #[inline]
+    pub fn note_batch(&mut self, bytes: usize, end: Offset) {
+        if bytes > URGENT_BYTES_MAX {
+            self.full_batch_end = end;
+        }
+        if bytes > SMALL_BATCH_BYTES_MAX {
+            self.large_batch_end = end;
+        }
+    }
+
     /// Capacity the next window should have, if memory allows.
     pub fn next_window_bytes(&self) -> usize {
         let grown = self.window_bytes.saturating_mul(4);

@@ -1,7 +1,8 @@
-//! Whether the device has the bandwidth to write a core's appends twice.
+//! How busy the device is, which decides what is worth writing twice.
 //!
-//! It has if the core rarely waits for it. One producer that waits for each response always has a write
-//! in flight, but uses little bandwidth. So it also has if all cores together have few bytes in flight.
+//! It has bandwidth to spare if the core rarely waits for it. One producer that waits for each response
+//! always has a write in flight, but uses little bandwidth. So it also has if all cores together have few
+//! bytes in flight. It is the limit if the core always waits for it, and many bytes do too.
 
 use highwater_base::allowance::Total;
 
@@ -11,6 +12,17 @@ use crate::journal::SMALL_BATCH_BYTES_MAX;
 const PERIOD_NS: u64 = 20_000_000;
 /// The bytes in flight, on average, that count as few: the largest append of the journal and its headers.
 const FEW_BYTES_MAX: usize = 136 << 10;
+/// Those that count as many, with the core's flushes to segments. Few drives take more without a queue.
+const MANY_BYTES_MIN: usize = 384 << 10;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Load {
+    Low,
+    #[default]
+    High,
+    /// The device's bandwidth limits the producers.
+    Saturated,
+}
 
 #[derive(Debug, Default)]
 struct Period {
@@ -19,15 +31,33 @@ struct Period {
     writes: usize,
     /// The sum of the node's bytes in flight at the ends of those writes.
     sampled_bytes: usize,
+    /// The same for `Utilization::flushing_bytes`.
+    sampled_flushing_bytes: usize,
+}
+
+impl Period {
+    fn load(&self, period_ns: u64) -> Load {
+        let appending = self.sampled_bytes / self.writes;
+        let flushing = self.sampled_flushing_bytes / self.writes;
+        if self.busy_ns < period_ns / 4 || appending <= FEW_BYTES_MAX {
+            Load::Low
+        } else if self.busy_ns > period_ns / 8 * 7 && appending + flushing >= MANY_BYTES_MIN {
+            Load::Saturated
+        } else {
+            Load::High
+        }
+    }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Utilization {
     /// Small writes are left out, so that their cores do not contend for it.
     node_bytes: Total,
+    /// What the core is flushing from the journal to segments.
+    pub flushing_bytes: usize,
     period: Period,
     last_end_ns: u64,
-    is_low: bool,
+    load: Load,
 }
 
 impl Utilization {
@@ -38,9 +68,9 @@ impl Utilization {
         }
     }
 
-    /// Whether the device had bandwidth to spare in the last period.
-    pub fn is_low(&self) -> bool {
-        self.is_low
+    /// That of the last period.
+    pub fn load(&self) -> Load {
+        self.load
     }
 
     /// A write of appends is issued.
@@ -56,6 +86,7 @@ impl Utilization {
         period.busy_ns += now_ns.saturating_sub(issued_ns.max(self.last_end_ns));
         period.writes += 1;
         period.sampled_bytes += self.node_bytes.get();
+        period.sampled_flushing_bytes += self.flushing_bytes;
         self.last_end_ns = now_ns;
         if bytes > SMALL_BATCH_BYTES_MAX {
             self.node_bytes.subtract(bytes);
@@ -63,8 +94,7 @@ impl Utilization {
 
         let period_ns = now_ns.saturating_sub(period.start_ns);
         if period_ns >= PERIOD_NS {
-            self.is_low = period.busy_ns < period_ns / 4
-                || period.sampled_bytes / period.writes <= FEW_BYTES_MAX;
+            self.load = period.load(period_ns);
             *period = Period {
                 start_ns: now_ns,
                 ..Period::default()

@@ -11,9 +11,18 @@ use super::block::{Beginning, Encoder, Entry, SegmentName};
 use crate::log::{Log, LogEnd};
 use crate::segment::{FileState, Naming, Segment, SegmentHeader, Stage};
 use crate::tail::TailBuffer;
+use crate::utilization::Load;
 
 /// A log with more to write amortizes the filesystem's commit by itself.
 const APPEND_BYTES_MAX: u64 = 128 << 10;
+
+/// How much the journal takes of one log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Share {
+    pub load: Load,
+    /// The limit unless the load is low.
+    pub bytes: u64,
+}
 
 /// The appends of a log from some place to its end.
 #[derive(Clone, Copy, Debug)]
@@ -27,9 +36,8 @@ pub(super) struct Appends {
 }
 
 impl Log {
-    /// The appends for the log's next entries, if they are fit for the journal. On a busy device they may
-    /// have `share` bytes.
-    pub(super) fn appends_to_journal(&self, share: Option<u64>) -> Option<Appends> {
+    /// The appends for the log's next entries, if they are fit for the journal.
+    pub(super) fn appends_to_journal(&self, share: Share) -> Option<Appends> {
         let active = self.segments.last()?;
         let from = self.journalled.end().unwrap_or(self.ends.durable());
         let begins_segment = from.offset <= active.base_offset;
@@ -44,7 +52,12 @@ impl Log {
 
         let bytes = has_place.then(|| self.bytes_between(from, self.memory_end()))?;
         let is_small = bytes <= APPEND_BYTES_MAX
-            && share.is_none_or(|it| bytes <= it && self.tail.large_batch_end <= from.offset);
+            && match share.load {
+                Load::Low => true,
+                Load::High => bytes <= share.bytes && self.tail.large_batch_end <= from.offset,
+                // A second copy of full batches would halve their throughput.
+                Load::Saturated => bytes <= share.bytes && self.tail.full_batch_end <= from.offset,
+            };
         is_small.then_some(Appends {
             from,
             bytes: bytes as usize,

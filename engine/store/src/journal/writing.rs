@@ -14,6 +14,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{AlignedBuffer, Now};
 
 use super::block::{Encoder, Header};
+use super::entries::Share;
 use super::ring::path_of;
 use crate::config::Barrier;
 use crate::log::{LogEnd, LogId};
@@ -97,11 +98,13 @@ impl Writes {
 }
 
 impl Store {
-    /// The most that one log may put into the next write; `None` while the device has bandwidth to spare.
-    fn journal_share(&self) -> Option<u64> {
+    /// What one log may put into the next write.
+    fn journal_share(&self) -> Share {
         let logs = (self.group_commit.dirty.len() + self.journal.writes.waiting.len()).max(1);
-        let share = (SHARED_BYTES / logs as u64).max(SMALL_BATCH_BYTES_MAX as u64);
-        (!self.group_commit.utilization.is_low()).then_some(share)
+        Share {
+            load: self.group_commit.utilization.load(),
+            bytes: (SHARED_BYTES / logs as u64).max(SMALL_BATCH_BYTES_MAX as u64),
+        }
     }
 
     /// Takes from the dirty logs what is for the journal, and writes it. What finds no room is dirty again.

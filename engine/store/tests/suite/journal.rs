@@ -205,6 +205,57 @@ fn larger_batches_are_journalled_only_while_the_device_has_bandwidth_to_spare() 
 }
 
 #[test]
+fn a_saturated_device_gets_full_batches_once_and_small_ones_through_the_journal() {
+    const FULL_BYTES: usize = 16_000;
+    let mut world = World::new(StoreConfig {
+        first_segment_bytes: 32 << 20,
+        ..StoreConfig::default()
+    });
+    let logs = Vec::from_iter((0..31).map(|it| world.create(spec_of(it, Quorum::OfOne))));
+
+    for (idle_ms, expected) in [(0, 0), (9, 30), (0, 0)] {
+        let mut journalled = 0;
+        for _ in 0..20 {
+            let before = world.store.journal_figures().journalled_bytes;
+            world.append(logs[0], &Batch::of(1, 100)).expect("room");
+            for log in &logs[1..] {
+                world.append(*log, &Batch::of(1, FULL_BYTES)).expect("room");
+            }
+            world.end_turn();
+            world.pass_ms(9);
+            world.settle();
+            world.pass_ms(idle_ms);
+            journalled = (world.store.journal_figures().journalled_bytes - before) as usize;
+        }
+        let full_bytes = expected * Batch::of(1, FULL_BYTES).bytes().len();
+        assert_eq!(
+            journalled,
+            BATCH_BYTES + full_bytes,
+            "idle for {idle_ms} ms"
+        );
+    }
+}
+
+#[test]
+fn the_read_cache_lets_more_logs_stay_in_the_journal() {
+    for (read_cache_bytes, takes_all) in [(0, false), (8 << 20, true)] {
+        let mut world = World::new(StoreConfig {
+            tail_cache_bytes: 2 << 20,
+            read_cache_bytes,
+            ..StoreConfig::default()
+        });
+        let logs = Vec::from_iter((0..100).map(|it| world.create(spec_of(it, Quorum::OfOne))));
+        world.tick();
+        rounds(&mut world, &logs, 3);
+
+        let before = world.store.journal_figures().journalled_bytes;
+        rounds(&mut world, &logs, 1);
+        let journalled = world.store.journal_figures().journalled_bytes - before;
+        assert_eq!(journalled as usize == 100 * BATCH_BYTES, takes_all);
+    }
+}
+
+#[test]
 fn a_journal_that_cannot_be_created_is_reported_once_and_tried_again() {
     let mut world = World::new(StoreConfig::default());
     let logs = [world.create(spec_of(0, Quorum::OfOne))];
