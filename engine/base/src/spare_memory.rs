@@ -16,8 +16,8 @@ impl Default for SpareMemory {
 }
 
 impl SpareMemory {
-    /// How much each core's cache may grow. A negative value is what it has to give back. `None` where nobody
-    /// measures, as in a simulation.
+    /// How much each core's cache may grow. A negative value is what it has to give back. `None` where
+    /// nobody measures, as in a simulation.
     #[must_use]
     pub fn bytes_per_core(&self) -> Option<i64> {
         Some(self.0.load(Ordering::Relaxed)).filter(|bytes| *bytes != UNMEASURED)

@@ -1,6 +1,6 @@
 //! Who may keep memory. The buffers of all logs come from one bounded pool. It holds recent records in the
-//! logs' tails, and history in `chunks`. When it is exhausted, history gives way as long as it has over half
-//! of the pool. Then the oldest recent records go, and at last the append windows of logs that rest.
+//! logs' tails, and history in `chunks`. When it is exhausted, history gives way as long as it has over
+//! half of the pool. Then the oldest recent records go, and at last the append windows of logs that rest.
 //!
 //! Only bytes that are settled leave. A reader that still sends from a buffer keeps it: such memory
 //! is borrowed, and borrowed memory is bounded too, so that slow consumers cannot take the cache away from
@@ -27,8 +27,8 @@ use crate::tail::WINDOW_BYTES_MAX;
 /// Consumers borrow memory until half of the cache is borrowed, replicas until three quarters are.
 const BORROWED_QUARTERS_CONSUMERS: usize = 2;
 const BORROWED_QUARTERS_REPLICAS: usize = 3;
-/// Those shares, and that of the journal, are of the tail cache and at most so many times as much of the read
-/// cache. A turn may have to go through the list of all that is borrowed.
+/// Those shares, and that of the journal, are of the tail cache and at most so many times as much of the
+/// read cache. A turn may have to go through the list of all that is borrowed.
 const HOLDABLE_TAIL_CACHES: usize = 4;
 /// Chunks that no reader has had yet take at most this fraction of the pool, and at most so many bytes.
 const READ_AHEAD_SHARES: usize = 8;
@@ -362,8 +362,8 @@ impl Store {
         }
     }
 
-    /// Sets the limit of the pool, and frees cached records to meet it. Returns false if too much is in use;
-    /// the limit is then what the pool has.
+    /// Sets the limit of the pool, and frees cached records to meet it. Returns false if too much is in
+    /// use; the limit is then what the pool has.
     pub(crate) fn limit_cache(&mut self, bytes: usize) -> bool {
         let buffers = &mut self.buffers;
         loop {

@@ -1,7 +1,7 @@
 //! How large the cache may be at the moment.
 //!
-//! It always has `tail_cache_bytes`. It grows into `read_cache_bytes` as far as the host has memory to spare,
-//! and gives that back when other processes need it.
+//! It always has `tail_cache_bytes`. It grows into `read_cache_bytes` as far as the host has memory to
+//! spare, and gives that back when other processes need it.
 
 use highwater_base::Now;
 

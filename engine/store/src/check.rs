@@ -7,8 +7,8 @@
 //! header block is held against the file's name. What passes enters the cache (`chunks`), and what does not
 //! becomes a hole (`damage`). Who waits reads again on [`StoreEvent::Located`].
 //!
-//! The segment also notes what has passed ([`Unchecked`]). Such bytes may go out by sendfile, verified by the
-//! sender, when the cache cannot lend them.
+//! The segment also notes what has passed ([`Unchecked`]). Such bytes may go out by sendfile, verified by
+//! the sender, when the cache cannot lend them.
 //!
 //! A read that the device refuses is repeated block by block: what cannot be read is damage.
 //!
@@ -145,8 +145,8 @@ impl Store {
         }
     }
 
-    /// Reads so many chunks from `offset` on while a reader is busy with the one before, as far as the cache
-    /// has room for that.
+    /// Reads so many chunks from `offset` on while a reader is busy with the one before, as far as the
+    /// cache has room for that.
     pub(crate) fn check_ahead(&mut self, log: LogId, mut offset: Offset, chunks: usize) {
         let (bytes, next_read_ahead) = (self.check_bytes(), READ_AHEAD_CHUNKS_MAX.min(2 * chunks));
         let room = self.buffers.read_ahead_room() / bytes as usize;

@@ -1,8 +1,8 @@
 //! The part of the cache that holds history: chunks of segment files that a check has read and verified.
 //!
-//! A new chunk is *reserved* for the reader that has caused it. Once that reader has reached its end, or after
-//! a second, it is *kept* for further readers, and the least recently used one goes first. A chunk is dropped
-//! instead if the core has no read cache, or if its topic has `verify.on.fetch`.
+//! A new chunk is *reserved* for the reader that has caused it. Once that reader has reached its end, or
+//! after a second, it is *kept* for further readers, and the least recently used one goes first. A chunk is
+//! dropped instead if the core has no read cache, or if its topic has `verify.on.fetch`.
 //!
 //! This module only knows the order. `cache` decides when history has to give memory back.
 
@@ -160,8 +160,8 @@ impl Chunks {
         }
     }
 
-    /// Removes a chunk that is of no use: it was read and may not be kept, or it has had no reader while the
-    /// core took `unused_bytes` of other buffers.
+    /// Removes a chunk that is of no use: it was read and may not be kept, or it has had no reader while
+    /// the core took `unused_bytes` of other buffers.
     pub fn pop_useless(&mut self, unused_bytes: u64) -> Option<Rc<AlignedBuffer>> {
         let spent = self
             .oldest_reserved()

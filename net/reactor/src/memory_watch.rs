@@ -1,5 +1,5 @@
-//! Watches how much memory the machine and the process's control groups have left, so that the cores' caches
-//! make way for other processes.
+//! Watches how much memory the machine and the process's control groups have left, so that the cores'
+//! caches make way for other processes.
 
 use std::fs;
 use std::io;

@@ -166,7 +166,6 @@ impl Shard {
 
     fn core_figures(&mut self, now: Now, gauges: &CoreGauges) -> CoreFigures {
         let connections = || self.core.connections.iter().map(|(_, one)| one);
-        let in_flight = connections().map(Connection::requests_in_flight);
         let sessions = connections().filter(|one| one.session.is_some()).count();
         let total = self.core.meters.total;
         let journal = self.core.store.journal_figures();
@@ -185,7 +184,7 @@ impl Shard {
             connections: self.core.connections.len() as u64,
             closed: closed_connections(&gauges.counted),
             clients: count_software(connections()),
-            requests_in_flight: in_flight.map(|count| count as u64).sum(),
+            requests_in_flight: connections().map(|it| it.requests_in_flight() as u64).sum(),
             times: self.core.meters.times(),
             slowest: self.slowest_partitions(now),
             mail_waiting: (gauges.mail_waiting + gauges.mail_overflow) as u64,
