@@ -128,7 +128,7 @@ fn node_identity(
         directory: Some(crate::directory_thread::start(&config.data_dir, running)?),
         client_state: Default::default(),
         store_totals: StoreTotals {
-            spare_memory: match config.read_cache_mb {
+            spare_memory: match config.read_cache_bytes() {
                 0 => Default::default(),
                 _ => highwater_reactor::watch_memory(cores).map_err(BootError::of)?,
             },

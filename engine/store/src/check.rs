@@ -178,7 +178,7 @@ impl Store {
         let state = &self.logs[stretch.log];
         let segment = state.segments.holding(offset);
         let is_unchecked = segment.is_some_and(|it| state.is_unchecked(it, offset));
-        (is_unchecked || self.config.read_cache_bytes > 0)
+        is_unchecked
             && self.buffers.chunks.find(stretch.file, offset).is_none()
             && !self.lookups.checks.is_known(stretch.log, offset)
     }
@@ -453,7 +453,7 @@ impl Store {
     fn judge(&mut self, request: &CheckRequest, whole: Rc<AlignedBuffer>) {
         let stretch = &request.stretch;
         let holes = self.logs[stretch.log].holes.as_slice().len();
-        let passes = self.passes(stretch, &whole, stretch.start());
+        let passes = self.passes(stretch, &whole, request.purpose == CheckFor::Reader);
         if passes && request.purpose == CheckFor::Scrubber {
             self.digest(stretch, whole.slice(0, whole.filled()));
         }
@@ -477,15 +477,25 @@ impl Store {
     }
 
     /// Whether what was read of a stretch is what must be there; what is not becomes a hole.
-    pub(crate) fn passes(&mut self, stretch: &Stretch, whole: &AlignedBuffer, start: u64) -> bool {
+    pub(crate) fn passes(
+        &mut self,
+        stretch: &Stretch,
+        whole: &AlignedBuffer,
+        is_for_fetch: bool,
+    ) -> bool {
         if !self.is_of_log(stretch) {
             // It is gone meanwhile.
             return false;
         }
         let bytes = whole.slice(0, whole.filled());
-        let found = self.damage_in(stretch, bytes, start);
-        let segment = self.logs.segment_of(stretch);
-        segment.unchecked.remove(stretch.from.0..stretch.to.0);
+        let found = self.damage_in(stretch, bytes, stretch.start());
+
+        // What counts as checked goes out from the file, so the scrubber would keep it out of the read
+        // cache.
+        if is_for_fetch || self.config.read_cache_bytes == 0 {
+            let segment = self.logs.segment_of(stretch);
+            segment.unchecked.remove(stretch.from.0..stretch.to.0);
+        }
         self.declare(stretch, &found);
         found.is_empty()
     }

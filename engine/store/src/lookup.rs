@@ -268,7 +268,7 @@ impl Store {
             }
             return Err(error);
         }
-        if !self.passes(&stretch, &read.buffer, stretch.start()) {
+        if !self.passes(&stretch, &read.buffer, false) {
             return Err(DAMAGED);
         }
         Ok(self.batches_of(

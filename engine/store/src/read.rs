@@ -9,13 +9,14 @@
 //! end.
 //!
 //! The store checks the bytes of a file before it gives them out (`check`), whoever wrote them: the read is
-//! told to wait, and is then given the checked bytes from the cache. Bytes that were checked before go out
-//! as a file piece if the core has no read cache, or if readers have borrowed all that they may. Such a
-//! piece says which batches it must hold ([`ExpectedBatches`]): the sender verifies them for a consumer,
-//! and a follower verifies them itself.
+//! told to wait, and is then given the checked bytes from the cache. If the cache cannot keep or lend them,
+//! they go out as a file piece. Such a piece says which batches it must hold ([`ExpectedBatches`]): the
+//! sender verifies them for a consumer, and a follower verifies them itself.
 
 mod pieces;
 mod stable;
+
+use std::ops::Range;
 
 use highwater_base::batch_verifier::ExpectedBatches;
 use highwater_base::disk::{DiskError, FileId};
@@ -23,6 +24,7 @@ use highwater_base::mutants::mutant;
 use highwater_base::{BufferSlice, Offset};
 
 use self::pieces::{file_piece, memory_piece, position_in};
+use crate::chunks::ChunkKey;
 use crate::log::{Log, LogEnd, LogId};
 use crate::segment::{HEADER_BLOCK_BYTES, Segment};
 use crate::store::Store;
@@ -94,16 +96,6 @@ enum Missing {
     /// It is in the journal, and not in the file yet.
     Unsettled,
     Failed(DiskError),
-}
-
-/// Where a piece should come from that no chunk has.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
-    /// The tail has it, and may lend it.
-    Tail,
-    /// The cache may lend it after a check.
-    Check,
-    File,
 }
 
 /// Where the read stands.
@@ -259,12 +251,7 @@ impl Store {
             let piece = if !from_memory && self.has_chunk(log, cursor.offset) {
                 Ok(self.checked_piece(log, &cursor, upto, memory))
             } else {
-                let source = match from_memory {
-                    true => Source::Tail,
-                    false if memory && self.may_cache() => Source::Check,
-                    false => Source::File,
-                };
-                self.logs[log].next_piece(&cursor, upto, source)
+                self.logs[log].next_piece(&cursor, upto, from_memory)
             };
             let piece = match piece {
                 Ok(piece) => piece,
@@ -301,12 +288,6 @@ impl Store {
         })
     }
 
-    /// Whether the core has a read cache, and could lend a further chunk of it.
-    fn may_cache(&mut self) -> bool {
-        self.config.read_cache_bytes > 0
-            && self.may_lend(self.check_bytes() as usize, Reader::Consumer)
-    }
-
     /// A piece of the chunk that holds the cursor.
     fn checked_piece(
         &mut self,
@@ -322,7 +303,7 @@ impl Store {
         );
         let borrowed = memory && self.lend_chunk(key);
         let chunk = self.buffers.chunks.find(file, cursor.offset)?;
-        let chunk_end = chunk.end_offset;
+        let (chunk_end, positions) = (chunk.end_offset, chunk.first_position..chunk.end_position());
 
         let state = &self.logs[log];
         let segment = state.segment_with(cursor.offset);
@@ -343,11 +324,32 @@ impl Store {
             .as_ref()
             .is_some_and(|(_, _, next)| next.1 >= chunk_end)
         {
-            self.buffers.chunks.note_read(key);
+            self.note_chunk_read(log, key, positions);
         }
         let chunks = self.buffers.chunks.take_read_ahead(key);
         self.check_ahead(log, chunk_end, chunks);
         piece
+    }
+
+    /// A reader has reached the end of a chunk.
+    fn note_chunk_read(&mut self, log: LogId, key: ChunkKey, positions: Range<u64>) {
+        self.buffers.chunks.note_read(key);
+
+        // Once the read cache has evicted it, the next reader brings it back. A chunk that is evicted
+        // unread stays checked and goes out from its file, or a fetch that is wider than the cache would
+        // load it again in every round.
+        if self.config.read_cache_bytes > 0 {
+            let segments = &mut self.logs[log].segments;
+            let base = segments
+                .holding(key.1)
+                .expect("it was just read")
+                .base_offset;
+            segments
+                .at_base(base)
+                .expect("it was just found")
+                .unchecked
+                .add(positions);
+        }
     }
 
     /// Whether a chunk has the batch at `offset`.
@@ -466,7 +468,7 @@ impl Log {
         &self,
         cursor: &Cursor,
         end: LogEnd,
-        source: Source,
+        from_memory: bool,
     ) -> Result<Option<Piece>, Missing> {
         let segment = self.segment_with(cursor.offset);
         let bound = self.segment_bound(segment, cursor.offset, end);
@@ -476,7 +478,7 @@ impl Log {
         let position = cursor.position_in(segment);
         if let Some(tail) = self.tail.find(cursor.offset) {
             let start = position.unwrap_or_else(|| position_in(tail, segment, cursor.offset));
-            if source == Source::Tail {
+            if from_memory {
                 return Ok(memory_piece(segment, tail, cursor, start, bound));
             }
             if (self.ends.settled().offset..self.ends.durable().offset).contains(&cursor.offset) {
@@ -493,7 +495,7 @@ impl Log {
         if let Some(error) = failure {
             return Err(Missing::Failed(error));
         }
-        if source == Source::Check || self.is_unchecked(segment, cursor.offset) {
+        if self.is_unchecked(segment, cursor.offset) {
             return Err(Missing::Unchecked);
         }
         let start = match position {

@@ -435,6 +435,14 @@ impl Store {
     /// Changes a partition's topic settings.
     pub fn set_config(&mut self, log: LogId, config: LogConfig) {
         let sealed = self.sealed_log(log);
+        if config.verify_on_fetch && !self.logs[log].config.verify_on_fetch {
+            for part in sealed.into_iter().chain([log]) {
+                for segment in self.logs[part].segments.iter() {
+                    self.buffers.drop_chunks_of(segment.file.file);
+                }
+            }
+        }
+
         sealed
             .into_iter()
             .for_each(|sealed| self.logs[sealed].config = config.clone());

@@ -4,6 +4,8 @@
 //! lookup or the scrubber checks a range between two batch boundaries. A checked range may go out by
 //! sendfile, which verifies it again but can only close the connection on failure. The list is bounded:
 //! the shortest checked range is forgotten, and checked again when somebody reads it.
+//!
+//! With a read cache, a range counts as checked only from a fetch's check until a reader has had its chunk.
 
 use highwater_base::mutants::mutant;
 use std::ops::Range;

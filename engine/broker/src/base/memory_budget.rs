@@ -52,6 +52,9 @@ const SHARE_PERCENT: u64 = 75;
 const TOTAL_PERCENT: u64 = 90;
 /// The read cache gets this fraction of what the other pools leave of that.
 const READ_CACHE_SHARES: u64 = 4;
+/// An operator who has lowered the tail cache below its default wants to save memory, and gets no read
+/// cache.
+const READ_CACHE_TAIL_MB_MIN: usize = 128;
 /// Reduced defaults for the state of clients take at most one in so many of those bytes.
 const CLIENT_STATE_SHARES: u64 = 3;
 /// What the defaults are not reduced below. Such a node serves a few clients, slowly.
@@ -145,7 +148,7 @@ impl MemoryBudget {
             .any(|it| it.protocol.to_ascii_uppercase().ends_with("SSL"));
         MemoryBudget {
             tail_cache_bytes: (config.tail_cache_mb << 20) * cores,
-            read_cache_bytes: (config.read_cache_mb << 20) * cores,
+            read_cache_bytes: config.read_cache_bytes() * cores,
             receive_bytes,
             responses_bytes: receive_bytes / RESPONSE_SHARES,
             unsent_records_bytes: UNSENT_RECORDS_BYTES_MIN
@@ -268,11 +271,11 @@ pub fn fit(
 ) -> Result<NodeConfig, DoesNotFit> {
     let mut fitted = fit_pools(config, cores, limit)?;
 
-    // An operator who has sized the tail cache expects no further one.
-    if fitted.read_cache_mb == 0 && !fitted.origins.contains_key("tail_cache_mb") {
+    let is_reduced = MemoryBudget::of(&fitted, cores) != MemoryBudget::of(config, cores);
+    if fitted.read_cache_mb < 0 && !is_reduced && fitted.tail_cache_mb >= READ_CACHE_TAIL_MB_MIN {
         let pools = MemoryBudget::of(&fitted, cores).total_bytes() + fitted.partition_memory_bytes;
         let rest = (limit.bytes / 100 * TOTAL_PERCENT).saturating_sub(pools as u64);
-        fitted.read_cache_mb = ((rest / READ_CACHE_SHARES) as usize / cores) >> 20;
+        fitted.read_cache_mb = (rest / READ_CACHE_SHARES / cores as u64) as i64 >> 20;
         fitted
             .origins
             .insert("read_cache_mb".to_owned(), Origin::Memory);
@@ -409,7 +412,7 @@ fn heaviest_keys(config: &NodeConfig, cores: usize) -> String {
         (
             budget.read_cache_bytes,
             "read_cache_mb",
-            config.read_cache_mb,
+            config.read_cache_bytes() >> 20,
         ),
         (
             budget.receive_bytes,
@@ -482,12 +485,16 @@ mod tests {
     fn the_read_cache_gets_a_quarter_of_what_is_left() {
         let size = |sets, cores, mib| {
             let fitted = fit(&configured(sets), cores, &limit(mib)).expect("it fits");
-            fitted.read_cache_mb
+            fitted.read_cache_bytes() >> 20
         };
         assert!((13_000..14_000).contains(&size(&[], 1, 64 << 10)));
         assert!((1400..1750).contains(&size(&[], 8, 64 << 10)));
-        assert_eq!(size(&[], 1, 1024), 0);
-        assert_eq!(size(&[("tail_cache_mb", "128")], 1, 64 << 10), 0);
+        for mib in [1024, 2048, 3072] {
+            assert_eq!(size(&[], 1, mib), 0, "{mib}");
+        }
+        assert!(size(&[("tail_cache_mb", "256")], 1, 64 << 10) > 13_000);
+        assert_eq!(size(&[("tail_cache_mb", "64")], 1, 64 << 10), 0);
+        assert_eq!(size(&[("read_cache_mb", "0")], 1, 64 << 10), 0);
         assert_eq!(size(&[("read_cache_mb", "7")], 1, 64 << 10), 7);
 
         let too_large = configured(&[("read_cache_mb", "2048")]);

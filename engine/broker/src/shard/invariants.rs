@@ -74,7 +74,7 @@ impl Shard {
 
     fn check_memory(&self) {
         let config = &self.core.node.config;
-        let cache_bytes = (config.tail_cache_mb + config.read_cache_mb) << 20;
+        let cache_bytes = (config.tail_cache_mb << 20) + config.read_cache_bytes();
         let bytes = self.core.store.buffer_bytes();
         assert!(
             bytes <= cache_bytes,

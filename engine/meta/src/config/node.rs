@@ -98,8 +98,8 @@ pub struct NodeConfig {
     pub idle_spin_us: u64,
     pub lock_memory: bool,
     pub tail_cache_mb: usize,
-    /// 0 leaves the size to the memory budget.
-    pub read_cache_mb: usize,
+    /// -1 leaves the size to the memory budget.
+    pub read_cache_mb: i64,
     pub connections_max: usize,
     pub connections_per_address_max: usize,
     pub connections_per_principal_max: usize,
@@ -341,6 +341,12 @@ pub(super) fn wrong(key: &str, value: impl Into<Value>, allowed: &str) -> Result
 }
 
 impl NodeConfig {
+    /// The size of a core's read cache. It has none until the memory budget has replaced the default.
+    #[must_use]
+    pub fn read_cache_bytes(&self) -> usize {
+        usize::try_from(self.read_cache_mb).unwrap_or(0) << 20
+    }
+
     /// Reads all layers. `environment` are variables with their values, `sets` the `--set` pairs and
     /// the flags translated into pairs.
     ///
@@ -389,8 +395,8 @@ impl NodeConfig {
         if !(16..=1 << 24).contains(&self.tail_cache_mb) {
             return wrong("tail_cache_mb", self.tail_cache_mb, "16 to 16777216");
         }
-        if self.read_cache_mb > 1 << 24 {
-            return wrong("read_cache_mb", self.read_cache_mb, "0 to 16777216");
+        if !(-1..=1 << 24).contains(&self.read_cache_mb) {
+            return wrong("read_cache_mb", self.read_cache_mb, "-1 to 16777216");
         }
         if !(1 << 16..=1 << 30).contains(&self.frame_bytes_max) {
             return wrong(

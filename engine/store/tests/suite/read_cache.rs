@@ -3,6 +3,7 @@
 use highwater_base::disk::DiskOperation;
 use highwater_base::spare_memory::SpareMemory;
 use highwater_base::{Epoch, Offset};
+use highwater_store::scrub::ScrubConfig;
 use highwater_store::{LogConfig, LogId, PartitionSpec, Quorum, ReadError, ReadPiece, StoreConfig};
 
 use crate::support::disk::Keep;
@@ -186,6 +187,76 @@ fn a_topic_that_verifies_each_fetch_keeps_no_history() {
     world.expire_chunks();
     assert_eq!(world.store.history_bytes(), 0);
     assert!(consume(&mut world, &[log]).bytes >= MIB, "{first:?}");
+}
+
+#[test]
+fn turning_verification_on_drops_the_cached_history() {
+    let (mut world, log) = one_cold(LogConfig::default(), 1);
+    consume(&mut world, &[log]);
+    let verified = LogConfig {
+        verify_on_fetch: true,
+        ..LogConfig::default()
+    };
+    world.store.set_config(log, verified);
+    assert!(consume(&mut world, &[log]).bytes >= MIB);
+}
+
+#[test]
+fn evicted_history_comes_back_into_the_cache_also_after_a_scrub() {
+    let (mut world, log) = one_cold(LogConfig::default(), 24);
+    world.store.set_scrub(ScrubConfig {
+        bytes_per_second: 1 << 40,
+        interval_ms: 1 << 40,
+    });
+    world.store.request_scrub(world.now.wall_ms + 1);
+    while world.store.scrub_progress().passes == 0 {
+        world.pass_ms(1_100);
+        world.settle();
+    }
+
+    for _ in 0..2 {
+        assert!(consume(&mut world, &[log]).bytes > 8 * MIB);
+    }
+}
+
+#[test]
+fn a_fetch_that_is_wider_than_the_cache_does_not_load_its_chunks_again_and_again() {
+    const LOGS: i32 = 40;
+    let specs = Vec::from_iter((0..LOGS).map(|at| spec(at, LogConfig::default())));
+    let mut world = World::new(config());
+    for spec in &specs {
+        let log = world.create(spec.clone());
+        world.append(log, &Batch::of(1, 750_000)).expect("room");
+        world.settle();
+    }
+    world.shutdown();
+    let image = world.restart(config(), Keep::All);
+    let recover = |spec: &PartitionSpec| world.recover(&image, spec.clone()).expect("recovers").0;
+    let mut logs = Vec::from_iter(specs.iter().map(recover));
+
+    // Only the first partition of a response may exceed its limit.
+    let mut reads = 0;
+    while !logs.is_empty() {
+        let mut pieces = Vec::new();
+        logs.retain(|log| {
+            let is_first = pieces.is_empty();
+            let read = world
+                .store
+                .read(*log, Offset::ZERO, 100_000, is_first, &mut pieces);
+            !read.is_ok_and(|it| it.bytes > 0)
+        });
+        world.pass_ms(100);
+        while !world.pending.is_empty() {
+            let operation = &world.pending[0].operation;
+            reads += i32::from(matches!(
+                operation,
+                DiskOperation::Read { len: 700_000.., .. }
+            ));
+            world.execute(0);
+            world.end_turn();
+        }
+    }
+    assert_eq!(reads, LOGS);
 }
 
 #[test]

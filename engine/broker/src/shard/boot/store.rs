@@ -36,7 +36,7 @@ impl BootFacts<'_> {
             producer_bytes: limits.producer_bytes,
             aborted_bytes: limits.aborted_bytes,
             tail_cache_bytes: config.tail_cache_mb << 20,
-            read_cache_bytes: config.read_cache_mb << 20,
+            read_cache_bytes: config.read_cache_bytes(),
             spare_memory: self.identity.store_totals.spare_memory.clone(),
             barrier: self.barrier,
             journal_barrier: self.journal_barrier,

@@ -229,7 +229,7 @@ impl Shard {
             ),
             core(
                 "tail_cache_bytes",
-                (config.tail_cache_mb + config.read_cache_mb) << 20,
+                (config.tail_cache_mb << 20) + config.read_cache_bytes(),
                 self.core.store.buffer_bytes(),
             ),
             core(
