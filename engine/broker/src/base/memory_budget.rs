@@ -487,7 +487,8 @@ mod tests {
             let fitted = fit(&configured(sets), cores, &limit(mib)).expect("it fits");
             fitted.read_cache_bytes() >> 20
         };
-        assert!((13_000..14_000).contains(&size(&[], 1, 64 << 10)));
+        // The other pools take 2,882 MiB of the 58,982 that are 90 %.
+        assert!((14_000..14_050).contains(&size(&[], 1, 64 << 10)));
         assert!((1400..1750).contains(&size(&[], 8, 64 << 10)));
         for mib in [1024, 2048, 3072] {
             assert_eq!(size(&[], 1, mib), 0, "{mib}");
