@@ -7,6 +7,7 @@ from kit.machine import drop_page_cache
 
 from .bench import at_least, at_most, median
 from .durable import compared
+from .isolation import NO_READ_CACHE
 from .machine import say
 
 # Small enough for any tail cache, large enough not to be one response.
@@ -53,8 +54,8 @@ def measure_cold(bench):
     """Reads a log with nothing cached, against a sendfile of an equally cold file.
 
     The first reader after a start has every byte checked, by direct I/O, which caches no page. The
-    second is served by sendfile from the disk, and the third from the page cache. The
-    broker verifies the pages of these two before it sends them.
+    broker has no read cache, so the second is served by sendfile from the disk, and the third from
+    the page cache. The broker verifies the pages of these two before it sends them.
     """
     first, second, cached = defaultdict(list), defaultdict(list), defaultdict(list)
     direct = []
@@ -81,7 +82,7 @@ def measure_cold(bench):
             read("floor", "floor", server, arguments, bench.work / "sendfile-floor")
         direct.append({"gb_per_s": bench.device_rates()["read_gb_per_s"]})
         # A restarted broker has an empty tail cache, and has checked nothing.
-        with bench.start_broker(fresh=False) as broker:
+        with bench.start_broker(fresh=False, settings=NO_READ_CACHE) as broker:
             read("broker", "kafka", broker, ["--topic", "cold"], bench.data_dir)
     return [
         *compared("cold_consume_ratio", "cold consume, 1 MiB a fetch", "GB/s", first, "gb_per_s",

@@ -23,6 +23,9 @@ from .processes import ended_ticks
 P99_9_RATIO_MAX = 1.5
 MEMORY_RATIO_MAX = 1.05
 COLD_TOPIC = "cold"
+# Nothing can empty a broker's read cache from outside. A lower tail cache turns it off, and unlike
+# `read_cache_mb`, that key is known to the builds that serve as baselines.
+NO_READ_CACHE = ("tail_cache_mb=127",)
 CONNECTIONS = 4
 IN_FLIGHT = 64
 SETTLE_S = 1
@@ -72,7 +75,8 @@ def measure_isolation(bench, options):
     for number in range(1, bench.rounds + 1):
         say(f"isolation, round {number} of {bench.rounds}")
         # A restarted broker has an empty tail cache.
-        with bench.start_broker(fresh=False, settings=options.settings) as broker:
+        settings = [*NO_READ_CACHE, *options.settings]
+        with bench.start_broker(fresh=False, settings=settings) as broker:
             rounds.append(one_round(bench, broker, options))
     return lines_of(rounds, options)
 

@@ -116,7 +116,7 @@ def on_highwater(
     situation: Situation,
 ) -> Window:
     """Starts new nodes of `binary`. The load generator is always that of `bench`."""
-    settings = [f"idle={bench.idle}", *SETTINGS, *options.settings]
+    settings = [f"idle={bench.idle}", *SETTINGS, *situation.settings, *options.settings]
     with contextlib.ExitStack() as stack:
         enter = stack.enter_context
         home = enter(volumes.cluster_directory(Path(str(bench.work)), devices))

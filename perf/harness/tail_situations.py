@@ -21,7 +21,7 @@ from kit.records import record_batch
 from kit.waiting import until
 
 from .bench import Bench
-from .isolation import ColdKeeper
+from .isolation import NO_READ_CACHE, ColdKeeper
 from .load_generator import WORKLOADS
 from .machine import CannotMeasure, yield_to_others
 from .processes import LOAD_S
@@ -253,6 +253,7 @@ class Situation:
     is_cluster_new: bool = False
     is_topic_new: bool = False
     has_bucket: bool = False
+    settings: Sequence[str] = ()
 
 
 SITUATIONS = {
@@ -260,7 +261,7 @@ SITUATIONS = {
     "new-cluster": Situation(is_cluster_new=True, is_topic_new=True),
     "new-topic": Situation(is_topic_new=True),
     "bulk": Situation(bulk, "MB/s produced"),
-    "cold-reads": Situation(cold_reads, "MB/s from the device"),
+    "cold-reads": Situation(cold_reads, "MB/s from the device", settings=NO_READ_CACHE),
     "compaction": Situation(compaction, "MB/s read"),
     "uploads": Situation(uploads, "MB/s uploaded", has_bucket=True),
     "admin": Situation(administrator, "polls/s"),

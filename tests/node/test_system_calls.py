@@ -1,5 +1,5 @@
-"""What the kernel sees: appends are direct I/O on file threads, cold fetches are sendfile, and a
-partition's files are touched for the core that owns it only. And what is made by system calls is
+"""What the kernel sees: appends are direct I/O on file threads, uncached fetches are sendfile, and
+a partition's files are touched for the core that owns it only. And what is made by system calls is
 synced by some, from the broker's start to its stop (`sync_calls.py`).
 """
 
@@ -186,7 +186,14 @@ def check_data_paths(args, data_dir):
                 produce_all(broker, partition, has_ticks=True)
         cores = check_appends(calls)
 
-    with Highwater(args.binary, data_dir, cores=PARTITIONS) as broker:
+    with Highwater(args.binary, data_dir, cores=PARTITIONS, sets=["read_cache_mb=64"]) as broker:
+        calls = []
+        with traced(broker, calls):
+            for partition in [*range(PARTITIONS)] * 2:
+                fetch_all(broker, partition)
+        assert not [call for call in calls if call.name == "sendfile"], "the cache has it all"
+
+    with Highwater(args.binary, data_dir, cores=PARTITIONS, sets=["read_cache_mb=0"]) as broker:
         # What no process has seen since the start is checked in memory first, and sent from there.
         for partition in range(PARTITIONS):
             fetch_all(broker, partition)
