@@ -304,6 +304,12 @@ impl BufferPool {
     /// An empty buffer of at least `capacity` bytes, or `None` when the bound is reached (or the
     /// capacity exceeds the largest class, 512 MiB): the caller evicts and asks again.
     pub fn take(&mut self, capacity: usize) -> Option<Rc<AlignedBuffer>> {
+        self.take_within(capacity, self.bytes_max)
+    }
+
+    /// The same with a lower bound for this call.
+    pub fn take_within(&mut self, capacity: usize, bytes_max: usize) -> Option<Rc<AlignedBuffer>> {
+        let bytes_max = bytes_max.min(self.bytes_max);
         let class = Self::class_of(capacity);
         if class >= POOL_CLASSES {
             return None;
@@ -315,10 +321,10 @@ impl BufferPool {
             return Some(buffer);
         }
         let bytes = POOL_CLASS_BYTES_MIN << class;
-        if self.bytes_allocated + bytes > self.bytes_max {
-            self.release_free(self.bytes_allocated + bytes - self.bytes_max);
+        if self.bytes_allocated + bytes > bytes_max {
+            self.release_free(self.bytes_allocated + bytes - bytes_max);
         }
-        if self.bytes_allocated + bytes > self.bytes_max {
+        if self.bytes_allocated + bytes > bytes_max {
             return None;
         }
         self.bytes_allocated += bytes;

@@ -56,6 +56,8 @@ struct Starvation {
 pub(crate) struct Buffers {
     pool: BufferPool,
     tail_cache_bytes: usize,
+    /// Beyond this size the pool grows only if it has no records to give up.
+    pub growth_bytes_max: usize,
     pub chunks: Chunks,
     /// One entry per buffer that is no longer an append window, oldest first.
     cached: VecDeque<LogId>,
@@ -99,6 +101,7 @@ impl Buffers {
         Buffers {
             pool: BufferPool::new(tail_cache_bytes),
             tail_cache_bytes,
+            growth_bytes_max: usize::MAX,
             chunks: Chunks::default(),
             cached: VecDeque::with_capacity(CACHED_MIN),
             windows: LogQueue::default(),
@@ -119,9 +122,15 @@ impl Buffers {
         self.pool.bytes_max().min(most)
     }
 
+    /// The size that cached records may fill at the moment.
+    fn size_bytes(&self) -> usize {
+        let grown = self.growth_bytes_max.max(self.bytes_allocated());
+        grown.min(self.pool.bytes_max())
+    }
+
     /// How many more bytes may be read ahead of readers.
     pub fn read_ahead_room(&self) -> usize {
-        let most = READ_AHEAD_BYTES_MAX.min(self.pool.bytes_max() / READ_AHEAD_SHARES);
+        let most = READ_AHEAD_BYTES_MAX.min(self.size_bytes() / READ_AHEAD_SHARES);
         most.saturating_sub(self.chunks.unread_bytes())
     }
 
@@ -270,7 +279,7 @@ impl Buffers {
 
     /// Gives up one buffer whose records are in a file, in the order that the module describes.
     fn evict_records(&mut self, logs: &mut Logs) -> bool {
-        let has_much_history = self.chunks.bytes() > self.pool.bytes_max() / 2 && !mutant("F06");
+        let has_much_history = self.chunks.bytes() > self.size_bytes() / 2 && !mutant("F06");
         self.evict_useless_chunk()
             || has_much_history && self.evict_chunk()
             || self.evict_cached(logs)
@@ -278,7 +287,7 @@ impl Buffers {
     }
 
     fn evict_useless_chunk(&mut self) -> bool {
-        let useless = self.chunks.pop_useless(self.pool.bytes_max() as u64);
+        let useless = self.chunks.pop_useless(self.size_bytes() as u64);
         useless.map(|buffer| self.release(buffer)).is_some()
     }
 
@@ -346,20 +355,25 @@ impl Store {
             buffers.evict_cached(&mut self.logs);
         }
 
-        loop {
-            if let Some(buffer) = self.buffers.pool.take(capacity) {
-                self.buffers.chunks.traffic_bytes += buffer.capacity() as u64;
-                return Some(buffer);
+        let size_bytes = buffers.size_bytes();
+        let buffer = loop {
+            if let Some(buffer) = buffers.pool.take_within(capacity, size_bytes) {
+                break buffer;
             }
-            let freed = self.buffers.reclaim_detached()
-                || self.buffers.evict_records(&mut self.logs)
-                || self.buffers.evict_window(&mut self.logs);
-            if !freed {
+            if buffers.reclaim_detached() || buffers.evict_records(&mut self.logs) {
+                continue;
+            }
+            if let Some(buffer) = buffers.pool.take(capacity) {
+                break buffer;
+            }
+            if !buffers.evict_window(&mut self.logs) {
                 self.settle_all_soon();
                 let is_oversized = capacity > WINDOW_BYTES_MAX;
                 return is_oversized.then(|| self.buffers.pool.take_beyond_limit(capacity))?;
             }
-        }
+        };
+        buffers.chunks.traffic_bytes += buffer.capacity() as u64;
+        Some(buffer)
     }
 
     /// Sets the limit of the pool, and frees cached records to meet it. Returns false if too much is in

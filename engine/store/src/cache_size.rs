@@ -12,14 +12,25 @@ const LOOK_EVERY_MS: u64 = 250;
 /// Freeing memory takes system calls, so one turn frees only so much.
 const STEP_BYTES: usize = 2 << 20;
 const STEP_EVERY_MS: u64 = 1;
+/// The kernel has to provide and zero each new page, which delays small appends. For a minute after one,
+/// the cache therefore grows by only so much between two looks.
+const GENTLE_GROWTH_BYTES: usize = 8 << 20;
+const GENTLE_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct CacheSize {
+    gentle_until_ns: u64,
     /// The size that the last look has allowed.
     target_bytes: usize,
     look_at_ns: u64,
     /// Set while the cache is larger than its target.
     step_at_ns: Option<u64>,
+}
+
+impl CacheSize {
+    pub fn note_small_append(&mut self, now: Now) {
+        self.gentle_until_ns = now.plus_ms(GENTLE_MS);
+    }
 }
 
 impl Store {
@@ -40,6 +51,15 @@ impl Store {
         if is_look_due {
             self.cache_size.target_bytes = self.allowed_cache_bytes();
             self.cache_size.look_at_ns = now.plus_ms(LOOK_EVERY_MS);
+
+            let size = self
+                .buffers
+                .bytes_allocated()
+                .max(self.config.tail_cache_bytes);
+            self.buffers.growth_bytes_max = match now.reached(self.cache_size.gentle_until_ns) {
+                true => usize::MAX,
+                false => size + GENTLE_GROWTH_BYTES,
+            };
         }
 
         let target = self.cache_size.target_bytes;

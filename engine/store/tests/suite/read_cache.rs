@@ -177,6 +177,30 @@ fn the_cache_follows_the_spare_memory_of_the_host() {
 }
 
 #[test]
+fn the_cache_grows_gently_beside_small_appends() {
+    let mut world = World::new(StoreConfig {
+        read_cache_bytes: 64 * MIB,
+        journal_logs_min: 1,
+        ..config()
+    });
+    let log = world.create(spec(0, LogConfig::default()));
+    for _ in 0..3 {
+        world.append(log, &Batch::of(1, 100)).expect("room");
+        world.settle();
+    }
+
+    for allowed_mib in [12, 20] {
+        world.pass_ms(250);
+        fill(&mut world, log, 24);
+        let bytes = world.store.buffer_bytes();
+        assert!(
+            (allowed_mib * MIB * 3 / 4..=allowed_mib * MIB).contains(&bytes),
+            "{bytes}"
+        );
+    }
+}
+
+#[test]
 fn a_topic_that_verifies_each_fetch_keeps_no_history() {
     let verified = LogConfig {
         verify_on_fetch: true,
