@@ -6,6 +6,7 @@
 use highwater_base::Now;
 
 use crate::store::Store;
+use crate::tail::WINDOW_BYTES_MAX;
 
 /// How often the core looks at the host's spare memory.
 const LOOK_EVERY_MS: u64 = 250;
@@ -14,7 +15,7 @@ const STEP_BYTES: usize = 2 << 20;
 const STEP_EVERY_MS: u64 = 1;
 /// The kernel has to provide and zero each new page, which delays small appends. For a minute after one,
 /// the cache therefore grows by only so much between two looks.
-const GENTLE_GROWTH_BYTES: usize = 8 << 20;
+const GENTLE_GROWTH_BYTES: usize = 1 << 20;
 const GENTLE_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
@@ -51,15 +52,7 @@ impl Store {
         if is_look_due {
             self.cache_size.target_bytes = self.allowed_cache_bytes();
             self.cache_size.look_at_ns = now.plus_ms(LOOK_EVERY_MS);
-
-            let size = self
-                .buffers
-                .bytes_allocated()
-                .max(self.config.tail_cache_bytes);
-            self.buffers.growth_bytes_max = match now.reached(self.cache_size.gentle_until_ns) {
-                true => usize::MAX,
-                false => size + GENTLE_GROWTH_BYTES,
-            };
+            self.buffers.growth_bytes_max = self.allowed_growth(now);
         }
 
         let target = self.cache_size.target_bytes;
@@ -70,6 +63,24 @@ impl Store {
         self.journal
             .settling
             .set_memory(self.buffers.holdable_bytes());
+    }
+
+    /// The size up to which the cache grows rather than gives up records.
+    fn allowed_growth(&self, now: Now) -> usize {
+        if now.reached(self.cache_size.gentle_until_ns) {
+            return usize::MAX;
+        }
+
+        // An unused allowance adds up only to the largest buffer, so that no burst follows a quiet time.
+        let size = self
+            .buffers
+            .bytes_allocated()
+            .max(self.config.tail_cache_bytes);
+        let raised = self
+            .buffers
+            .growth_bytes_max
+            .saturating_add(GENTLE_GROWTH_BYTES);
+        raised.clamp(size, size + WINDOW_BYTES_MAX)
     }
 
     fn allowed_cache_bytes(&mut self) -> usize {

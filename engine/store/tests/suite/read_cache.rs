@@ -189,8 +189,8 @@ fn the_cache_grows_gently_beside_small_appends() {
         world.settle();
     }
 
-    for allowed_mib in [12, 20] {
-        world.pass_ms(250);
+    for (looks, allowed_mib) in [(1, 8), (4, 12), (100, 16)] {
+        (0..looks).for_each(|_| world.pass_ms(250));
         fill(&mut world, log, 24);
         let bytes = world.store.buffer_bytes();
         assert!(
