@@ -1,11 +1,11 @@
 //! How many background bytes the device may have in flight, over all cores. It reads no clock.
 //!
-//! The limit grows while writes keep their latency, and halves when they do not. A request that is larger
-//! than the limit runs alone and is followed by a pause, so that the average comes out. The counters are
-//! only loosely consistent: a race admits one request too many or too few.
+//! The limit grows while writes keep their latency, and halves when two of three do not. A request that is
+//! larger than the limit runs alone and is followed by a pause, so that the average comes out. The counters
+//! are only loosely consistent: a race admits one request too many or too few.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 
 use super::BulkGate;
 
@@ -13,8 +13,8 @@ const MS: u64 = 1_000_000;
 const LIMIT_BYTES_MIN: u64 = 16 << 10;
 const LIMIT_BYTES_MAX: u64 = 32 << 20;
 const LIMIT_BYTES_FIRST: u64 = 256 << 10;
-/// Each good write adds the limit divided by this, so one sample in about 25 is slow in equilibrium.
-const GROWTH_SHARES: u64 = 36;
+/// Each good write adds the limit divided by this, so two samples in about 50 are slow in equilibrium.
+const GROWTH_SHARES: u64 = 72;
 /// There is no limit when the last write is older than this.
 const RECENT_NS: u64 = 50 * MS;
 /// Other requests leave this much room for one that has waited so long.
@@ -39,7 +39,11 @@ pub(crate) struct Schedule {
     writing_ns: AtomicU64,
     /// The next sample is the first write that starts after this.
     sample_ns: AtomicU64,
-    pub(super) gate: BulkGate,
+    /// Which of the last three samples were slow, with the latest in the lowest bit.
+    slow_samples: AtomicU8,
+    /// Before the first cut, each good write doubles the limit.
+    has_been_cut: AtomicBool,
+    pub gate: BulkGate,
 }
 
 impl Schedule {
@@ -53,6 +57,8 @@ impl Schedule {
             starved_ns: u64::MAX.into(),
             writing_ns: 0.into(),
             sample_ns: 0.into(),
+            slow_samples: 0.into(),
+            has_been_cut: false.into(),
             gate: BulkGate::default(),
         }
     }
@@ -85,12 +91,22 @@ impl Schedule {
             return;
         }
         let (limit, in_flight) = (self.limit.load(Relaxed), self.in_flight.load(Relaxed));
-        // After a cut, the requests in flight have to end before a sample says anything new.
-        let (new, wait_ns) = match is_slow {
-            true => (limit / 2, now_ns - started_ns + MS),
+        let slow_samples = (self.slow_samples.load(Relaxed) << 1 | u8::from(is_slow)) & 0b111;
+        let is_cut = slow_samples.count_ones() >= 2;
+        self.slow_samples
+            .store(if is_cut { 0 } else { slow_samples }, Relaxed);
+        self.has_been_cut.fetch_or(is_cut, Relaxed);
+
+        let (new, wait_ns) = if is_cut {
+            // The requests in flight have to end before a sample says anything new.
+            (limit / 2, now_ns - started_ns + MS)
+        } else if is_slow || limit > 2 * in_flight + STARVED_BYTES {
             // A limit that is not used is not proven.
-            false if limit > 2 * in_flight + STARVED_BYTES => (limit, MS),
-            false => (limit + limit / GROWTH_SHARES, MS),
+            (limit, MS)
+        } else if self.has_been_cut.load(Relaxed) {
+            (limit + limit / GROWTH_SHARES, MS)
+        } else {
+            (2 * limit, MS)
         };
         self.limit
             .store(new.clamp(LIMIT_BYTES_MIN, LIMIT_BYTES_MAX), Relaxed);

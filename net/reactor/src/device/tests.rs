@@ -100,6 +100,31 @@ fn a_serial_device_reads_for_the_minimum_share() {
 }
 
 #[test]
+fn the_limit_doubles_at_first_and_halves_after_two_slow_writes_of_three() {
+    let (schedule, mut now_ns) = (Schedule::new(25), 0);
+    assert!(schedule.try_begin(0, 0, 16 << 20));
+    let limits_kib = [false, false, true, false, false, true, false, true, false].map(|is_slow| {
+        now_ns += 2_000_000;
+        schedule.note_writing(now_ns);
+        schedule.judge(now_ns, now_ns, is_slow);
+        schedule.limit(now_ns).expect("it is written to") >> 10
+    });
+    assert_eq!(
+        limits_kib,
+        [512, 1024, 1024, 2048, 4096, 4096, 8192, 4096, 4152]
+    );
+}
+
+#[test]
+fn a_write_of_a_fast_device_is_not_slow_for_some_microseconds() {
+    let mut latencies = Latencies::default();
+    let mut note =
+        |took_us: u64, was_shared| latencies.note((4096, true), 1000 * took_us, was_shared);
+    assert!(!note(25, false));
+    assert_eq!([100, 130].map(|it| note(it, true)), [false, true]);
+}
+
+#[test]
 fn a_device_without_writes_has_no_limit() {
     let schedule = Schedule::new(25);
     schedule.note_writing(0);
