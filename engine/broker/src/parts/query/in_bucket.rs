@@ -4,10 +4,9 @@ use highwater_base::{ErrorCode, Now};
 use highwater_port::Outbox;
 use highwater_store::LogId;
 
-use super::look_up::look_up;
+use super::look_up::pending;
 use super::timestamps::OPERATIONS_THREAD;
 use crate::base::message::{Message, QueryResult, ReplyTo};
-use crate::base::reads::PendingLookup;
 use crate::base::timestamp_lookup::TimeSearch;
 use crate::core::Core;
 use crate::parts::query::Queries;
@@ -35,12 +34,8 @@ pub(super) fn wait(
     search
         .deadline_ns
         .get_or_insert(core.meters.now_ns + WAIT_NS);
-    core.bucket_lookups.push(PendingLookup {
-        reply_to,
-        log,
-        key: core.store.key(log),
-        search,
-    });
+    let lookup = pending(core, reply_to, log, search);
+    core.bucket_lookups.push(lookup);
     None
 }
 
@@ -52,14 +47,7 @@ impl Queries {
         out: &mut Outbox<Message>,
     ) {
         for it in Vec::from_iter(core.bucket_lookups.extract_if(.., |it| it.log == log)) {
-            let reply = if core.store.key(log) == it.key {
-                look_up(core, it.reply_to, log, it.search, out)
-            } else {
-                Some(QueryResult::Error(ErrorCode::NotLeaderOrFollower))
-            };
-            if let Some(reply) = reply {
-                self.reply(core, it.reply_to, reply, out);
-            }
+            self.resume_lookup(core, it, out);
         }
     }
 

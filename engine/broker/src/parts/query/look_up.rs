@@ -70,6 +70,21 @@ pub(super) fn look_up(
     })
 }
 
+/// A search that goes on later, if the log is still of the same partition then.
+pub(super) fn pending(
+    core: &Core,
+    reply_to: ReplyTo,
+    log: LogId,
+    search: TimeSearch,
+) -> PendingLookup {
+    PendingLookup {
+        reply_to,
+        log,
+        key: core.store.key(log),
+        search,
+    }
+}
+
 /// Queues a search for which the store has no place or no memory. Returns the reply if the line is full.
 fn wait_in_line(
     core: &mut Core,
@@ -77,12 +92,7 @@ fn wait_in_line(
     log: LogId,
     search: TimeSearch,
 ) -> Option<QueryResult> {
-    let lookup = PendingLookup {
-        reply_to,
-        log,
-        key: core.store.key(log),
-        search,
-    };
+    let lookup = pending(core, reply_to, log, search);
     let is_queued = core.lookup_line.push(core.meters.now_ns(), lookup);
     (!is_queued).then_some(QueryResult::Error(ErrorCode::LeaderNotAvailable))
 }
@@ -97,15 +107,24 @@ impl Queries {
             if core.reads.len() >= LINE_READS_MAX {
                 return;
             }
-            let it = core.lookup_line.pop().expect("it was counted");
-            let reply = if core.store.key(it.log) == it.key && core.stop.is_active() {
-                look_up(core, it.reply_to, it.log, it.search, out)
-            } else {
-                Some(QueryResult::Error(ErrorCode::NotLeaderOrFollower))
-            };
-            if let Some(reply) = reply {
-                self.reply(core, it.reply_to, reply, out);
-            }
+            let lookup = core.lookup_line.pop().expect("it was counted");
+            self.resume_lookup(core, lookup, out);
+        }
+    }
+
+    pub(super) fn resume_lookup(
+        &mut self,
+        core: &mut Core,
+        it: PendingLookup,
+        out: &mut Outbox<Message>,
+    ) {
+        let reply = if core.store.key(it.log) == it.key && core.stop.is_active() {
+            look_up(core, it.reply_to, it.log, it.search, out)
+        } else {
+            Some(QueryResult::Error(ErrorCode::NotLeaderOrFollower))
+        };
+        if let Some(reply) = reply {
+            self.reply(core, it.reply_to, reply, out);
         }
     }
 }
@@ -121,13 +140,8 @@ fn read_on(
     if search.from >= core.store.committed_end(log) {
         return Lookup::Empty;
     }
-    let pending = PendingLookup {
-        reply_to,
-        log,
-        key: core.store.key(log),
-        search,
-    };
-    let key = core.reads.insert(PendingRead::Time(pending));
+    let lookup = pending(core, reply_to, log, search);
+    let key = core.reads.insert(PendingRead::Time(lookup));
     let (timestamp, from, ticket) = (search.timestamp(), search.from, key.to_ticket());
     let (store, disk) = (&mut core.store, out.disk());
     let lookup = match search.is_by_offset() {
@@ -163,12 +177,7 @@ pub(super) fn visit(
     let Some(batch) = long.map_err(|error| lookup_failed(core, log, &error))? else {
         return Ok(Visited::All);
     };
-    let lookup = PendingLookup {
-        reply_to,
-        log,
-        key: core.store.key(log),
-        search: *search,
-    };
+    let lookup = pending(core, reply_to, log, *search);
     core.unpacking.push(Waiting::Search(Box::new(WaitingSearch {
         lookup,
         batch,
