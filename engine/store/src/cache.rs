@@ -436,7 +436,8 @@ impl Store {
         {
             _ if mutant("M12") => true,
             Some(offset) => self.lend(log, offset, Reader::Consumer),
-            // The buffer of a read from a file has counted as borrowed since that read ended.
+            None if let Some(key) = self.chunk_of(log, bytes) => self.lend_chunk(key),
+            // Any other buffer has counted as borrowed since it left the cache, or since its read ended.
             None => self.may_lend(0, Reader::Consumer),
         }
     }

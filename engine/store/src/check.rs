@@ -7,8 +7,8 @@
 //! header block is held against the file's name. What passes enters the cache (`chunks`), and what does not
 //! becomes a hole (`damage`). Who waits reads again on [`StoreEvent::Located`].
 //!
-//! The segment also notes what has passed ([`Unchecked`]). Such bytes may go out by sendfile, verified by
-//! the sender, when the cache cannot lend them.
+//! The segment also notes what has passed ([`Unchecked`]). Such bytes may go out from the file, verified
+//! by the sender, when the cache cannot lend them.
 //!
 //! A read that the device refuses is repeated block by block: what cannot be read is damage.
 //!
@@ -29,7 +29,6 @@ use crate::shutdown::Shutdown;
 use crate::slots::Slots;
 use crate::store::Store;
 use crate::stretch::Stretch;
-use crate::tail::TailBuffer;
 use crate::tokens::{TokenKind, token};
 
 /// Bytes of one check, unless two boundaries lie further apart; with the blocks around them a power
@@ -115,12 +114,9 @@ impl Checks {
     }
 
     /// A reader needs what may be in line to be read ahead. Returns the `read_ahead` of its chunk.
-    fn overtake(&mut self, log: LogId, offset: Offset) -> usize {
-        let at = self
-            .ahead
-            .iter()
-            .position(|it| (it.0, it.1) == (log, offset));
-        at.and_then(|at| self.ahead.remove(at)).map_or(1, |it| it.2)
+    fn read_ahead_of(&self, log: LogId, offset: Offset) -> usize {
+        let planned = self.ahead.iter().find(|it| (it.0, it.1) == (log, offset));
+        planned.map_or(1, |it| it.2)
     }
 
     fn is_known(&self, log: LogId, offset: Offset) -> bool {
@@ -207,12 +203,16 @@ impl Store {
                 stretch,
                 offset,
                 purpose: CheckFor::Reader,
-                read_ahead: self.lookups.checks.overtake(log, offset),
+                read_ahead: self.lookups.checks.read_ahead_of(log, offset),
             };
             if !self.begin_check(slot, request) {
                 return;
             }
             self.lookups.checks.waiting.pop_front();
+            self.lookups
+                .checks
+                .ahead
+                .retain(|it| (it.0, it.1) != (log, offset));
         }
         self.issue_checks_ahead();
     }
@@ -458,7 +458,7 @@ impl Store {
             self.digest(stretch, whole.slice(0, whole.filled()));
         }
         match passes && request.purpose == CheckFor::Reader {
-            true => self.keep_chunk(request, whole),
+            true => self.keep_chunk(stretch, whole, request.read_ahead),
             false => self.buffers.release(whole),
         }
         let found = self.logs[stretch.log]
@@ -498,31 +498,6 @@ impl Store {
         }
         self.declare(stretch, &found);
         found.is_empty()
-    }
-
-    /// Puts what was checked into the cache.
-    fn keep_chunk(&mut self, request: &CheckRequest, whole: Rc<AlignedBuffer>) {
-        let stretch = &request.stretch;
-        whole.set_filled((stretch.to.0 - stretch.start()) as usize);
-        let bytes = TailBuffer {
-            written: whole.filled(),
-            buffer: whole,
-            serial: 0,
-            segment_base: stretch.segment_base,
-            file_start: stretch.start(),
-            first_position: stretch.from.0,
-            first_offset: stretch.from.1,
-            end_offset: stretch.to.1,
-            borrowed: false,
-        };
-
-        let verifies = self.logs[stretch.log].config.verify_on_fetch && !mutant("F08");
-        let may_be_kept = self.config.read_cache_bytes > 0 && !verifies;
-        let chunks = &mut self.buffers.chunks;
-        if let Some(replaced) = chunks.insert(stretch.file, bytes, request.read_ahead, may_be_kept)
-        {
-            self.buffers.release(replaced);
-        }
     }
 
     /// The device did not say what is there: whoever waits is told, and nothing is concluded.

@@ -25,6 +25,7 @@ mod format;
 mod full_disk;
 pub mod generation;
 mod group_commit;
+mod history;
 mod in_place;
 pub mod index;
 pub mod inspect;

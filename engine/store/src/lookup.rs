@@ -1,6 +1,6 @@
 //! Finding batches by timestamp (ListOffsets, KIP-79 and KIP-734): the segment and the index entry
-//! bound the bytes in which the first fitting batch lies; the host decodes those. What is read from
-//! a file is checked first, each time: whoever asks here goes on from what it is told.
+//! bound the bytes in which the first fitting batch lies; the host decodes those. They come from the
+//! cache if it has them. What is read from a file is checked first, and then enters the cache.
 
 use highwater_base::disk::{DiskError, DiskOperation, DiskRequest};
 use highwater_base::limits::BLOCK_BYTES;
@@ -82,7 +82,7 @@ impl Store {
     ) -> Lookup {
         let scan_bytes = SCAN_BYTES.min((self.config.tail_cache_bytes / SCAN_SHARES) as u64);
         let range = self.range_in_parts(log, timestamp, from, scan_bytes);
-        self.look_up_range(range, lookup, disk)
+        self.look_up_range(range, from, lookup, disk)
     }
 
     /// The bytes from one entry of the index to the next, among which the batch with `offset` lies; for one
@@ -95,7 +95,7 @@ impl Store {
         disk: &mut Vec<DiskRequest>,
     ) -> Lookup {
         let range = self.range_in_parts(log, Timestamp::MIN, offset, 0);
-        self.look_up_range(range, lookup, disk)
+        self.look_up_range(range, offset, lookup, disk)
     }
 
     /// The range in the generation, or else in the live log.
@@ -132,13 +132,20 @@ impl Store {
     fn look_up_range(
         &mut self,
         range: Option<Stretch>,
+        wanted: Offset,
         lookup: u64,
         disk: &mut Vec<DiskRequest>,
     ) -> Lookup {
         let Some(range) = range else {
             return Lookup::Empty;
         };
-        let found = self.fetch_range(range.log, range, lookup);
+        if let Some(bytes) = self
+            .in_tail(&range)
+            .or_else(|| self.in_history(range, wanted))
+        {
+            return Lookup::Ready(bytes);
+        }
+        let found = self.read_range(range, lookup);
         self.outbox.hand_over_requests(disk);
         found
     }
@@ -160,10 +167,11 @@ impl Store {
         self.find_timestamp(log, Timestamp::MIN, from, lookup, disk)
     }
 
-    /// Whether the tail cache has the batch with an offset.
+    /// Whether the cache has the batch with an offset.
     #[must_use]
     pub fn is_cached(&self, log: LogId, offset: Offset) -> bool {
         self.logs[log].tail.find(offset).is_some()
+            || self.chunk_with(self.part_at(log, offset), offset).is_some()
     }
 
     /// The largest timestamp the log is known to have in front of the high-water mark, -1 when it
@@ -180,18 +188,25 @@ impl Store {
         largest.max(compacted).unwrap_or(-1)
     }
 
-    fn fetch_range(&mut self, log: LogId, range: Stretch, lookup: u64) -> Lookup {
-        let state = &self.logs[log];
-        let tail = state.tail.buffers.iter().find(|tail| {
-            tail.segment_base == range.segment_base
-                && tail.first_position <= range.from.0
-                && range.to.0 <= tail.end_position()
-        });
-        if let Some(tail) = tail {
-            let start = (range.from.0 - tail.file_start) as usize;
-            return Lookup::Ready(self.batches_of(&range, &tail.buffer, start));
+    fn in_tail(&self, range: &Stretch) -> Option<BufferSlice> {
+        let tail = self.logs[range.log].tail.find(range.from.1)?;
+        let start = (range.from.0 - tail.file_start) as usize;
+        (range.to.0 <= tail.end_position()).then(|| self.batches_of(range, &tail.buffer, start))
+    }
+
+    /// As much of a range as one chunk has, if that reaches beyond `wanted`.
+    fn in_history(&mut self, mut range: Stretch, wanted: Offset) -> Option<BufferSlice> {
+        let wanted = wanted.max(self.logs[range.log].ends.start());
+        let (key, chunk) = self.chunk_with(range.log, range.from.1)?;
+        if chunk.end_offset <= wanted || !self.keeps_history(range.log) {
+            return None;
         }
-        self.read_range(range, lookup)
+
+        range.to = range.to.min((chunk.end_position(), chunk.end_offset));
+        let start = (range.from.0 - chunk.file_start) as usize;
+        let bytes = self.batches_of(&range, &chunk.buffer, start);
+        self.buffers.chunks.note_read(key);
+        Some(bytes)
     }
 
     fn read_range(&mut self, range: Stretch, lookup: u64) -> Lookup {
@@ -247,12 +262,21 @@ impl Store {
             },
             false => self.judge_lookup(&read, result),
         };
+
+        // A background job passes through a whole log, which would only displace what clients read.
+        if result.is_ok() && read.lookup < BACKGROUND_LOOKUP && self.keeps_history(stretch.log) {
+            self.keep_chunk(&stretch, read.buffer, 1);
+            self.buffers
+                .chunks
+                .note_read((stretch.file, stretch.from.1));
+        } else {
+            // It is reused when the event's slice is gone.
+            self.buffers.release(read.buffer);
+        }
         self.outbox.event(StoreEvent::LookupRead {
             lookup: read.lookup,
             result,
         });
-        // It is reused when the event's slice is gone.
-        self.buffers.release(read.buffer);
     }
 
     /// The bytes a lookup asked for, if they are what must be there.

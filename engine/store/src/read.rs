@@ -186,7 +186,7 @@ impl Store {
             return Ok(());
         }
         let is_in_memory = state.tail.find(offset).is_some();
-        if !is_in_memory && !self.has_chunk(log, offset) {
+        if !is_in_memory && self.chunk_with(log, offset).is_none() {
             self.check(log, offset);
             return Err(ReadError::Locating);
         }
@@ -248,8 +248,9 @@ impl Store {
         let mut bytes = 0;
         while cursor.offset < end && (cursor.budget > 0 || cursor.must_progress) {
             let from_memory = memory && self.lend(log, cursor.offset, reader);
-            let piece = if !from_memory && self.has_chunk(log, cursor.offset) {
-                Ok(self.checked_piece(log, &cursor, upto, memory))
+            let piece = if !from_memory && let Some((key, _)) = self.chunk_with(log, cursor.offset)
+            {
+                Ok(self.checked_piece((log, key), &cursor, upto, memory))
             } else {
                 self.logs[log].next_piece(&cursor, upto, from_memory)
             };
@@ -291,18 +292,13 @@ impl Store {
     /// A piece of the chunk that holds the cursor.
     fn checked_piece(
         &mut self,
-        log: LogId,
+        (log, key): (LogId, ChunkKey),
         cursor: &Cursor,
         end: LogEnd,
         memory: bool,
     ) -> Option<Piece> {
-        let file = self.logs[log].segment_with(cursor.offset).file.file;
-        let key = (
-            file,
-            self.buffers.chunks.find(file, cursor.offset)?.first_offset,
-        );
         let borrowed = memory && self.lend_chunk(key);
-        let chunk = self.buffers.chunks.find(file, cursor.offset)?;
+        let chunk = self.buffers.chunks.find(key.0, cursor.offset)?;
         let (chunk_end, positions) = (chunk.end_offset, chunk.first_position..chunk.end_position());
 
         let state = &self.logs[log];
@@ -350,12 +346,6 @@ impl Store {
                 .unchecked
                 .add(positions);
         }
-    }
-
-    /// Whether a chunk has the batch at `offset`.
-    fn has_chunk(&self, log: LogId, offset: Offset) -> bool {
-        let file = self.logs[log].segment_with(offset).file.file;
-        self.buffers.chunks.find(file, offset).is_some()
     }
 
     /// Has what is missing looked up, unless that failed just now.
