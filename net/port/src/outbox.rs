@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use highwater_base::batch_verifier::{BatchVerifier, ExpectedBatches};
+use highwater_base::buffer::memory::Pages;
 use highwater_base::disk::{DiskRequest, FileId};
 use highwater_base::{BufferSlice, CoreId, SharedSlice};
 
@@ -26,7 +27,7 @@ pub enum SendPiece {
     Memory(BufferSlice),
     /// A range of bytes that crossed cores.
     Shared(SharedSlice),
-    /// A range of a file, by sendfile.
+    /// A range of a file.
     File {
         file: FileId,
         offset: u64,
@@ -84,6 +85,25 @@ impl SendPiece {
             SendPiece::Memory(slice) => Some(slice.bytes()),
             SendPiece::Shared(slice) => Some(slice.bytes()),
             SendPiece::File { .. } => None,
+        }
+    }
+
+    /// Whether a socket may refer to its pages instead of copying its bytes.
+    #[must_use]
+    pub fn pages(&self) -> Pages {
+        match self {
+            SendPiece::Memory(slice) => slice.pages(),
+            SendPiece::Shared(slice) => slice.pages(),
+            SendPiece::Bytes(_) | SendPiece::File { .. } => Pages::Reused,
+        }
+    }
+
+    /// Keeps its bytes from ever changing. Panics if its pages are [`Pages::Reused`].
+    pub fn mark_spliced(&self) {
+        match self {
+            SendPiece::Memory(slice) => slice.mark_spliced(),
+            SendPiece::Shared(slice) => slice.mark_spliced(),
+            SendPiece::Bytes(_) | SendPiece::File { .. } => panic!("reused pages are not spliced"),
         }
     }
 

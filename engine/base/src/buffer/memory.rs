@@ -4,6 +4,7 @@ use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
 use std::cell::RefCell;
 use std::ptr::NonNull;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use memmap2::{Advice, MmapMut};
 
@@ -14,6 +15,22 @@ use crate::limits::BLOCK_BYTES;
 /// Buffers of this size and more are mapped, not allocated: the kernel gives each page, zeroed, when
 /// it is first touched, while an allocator would touch all of it at once (4 MiB: some milliseconds).
 const MAPPED_BYTES_MIN: usize = 128 * 1024;
+
+/// A pool's buffers of this size and more may be spliced.
+pub const SPLICED_BUFFER_BYTES_MIN: usize = 256 * 1024;
+
+/// Whether a socket may refer to the pages of a buffer instead of copying their bytes. It may read them at
+/// any later time, so their bytes must then never change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pages {
+    /// It may not, because they will hold other bytes.
+    Reused,
+    /// It may once they are marked as spliced. Their pool then has to replace so many bytes.
+    Replaceable {
+        bytes: usize,
+    },
+    Spliced,
+}
 
 /// A host's source of memory for the pooled buffers of one thread.
 pub trait Arena {
@@ -44,6 +61,8 @@ pub struct Memory {
     pub(super) start: NonNull<u8>,
     pub(super) len: usize,
     origin: Origin,
+    /// `None` unless its owner gives it up once it is set.
+    is_spliced: Option<AtomicBool>,
 }
 
 enum Origin {
@@ -72,11 +91,43 @@ impl Memory {
     /// nobody else.
     #[must_use]
     pub unsafe fn in_region(region: Arc<dyn Region>, start: NonNull<u8>, len: usize) -> Memory {
+        Memory::new(start, len, Origin::Region(region))
+    }
+
+    #[inline]
+    fn new(start: NonNull<u8>, len: usize, origin: Origin) -> Memory {
         Memory {
             start,
             len,
-            origin: Origin::Region(region),
+            origin,
+            is_spliced: None,
         }
+    }
+
+    /// For an owner that does not reuse spliced memory. The allocator would, so its memory is left out.
+    pub(super) fn replaceable(mut self) -> Memory {
+        let has_own_pages = matches!(self.origin, Origin::Region(_) | Origin::Mapped(_));
+        if has_own_pages && self.len >= SPLICED_BUFFER_BYTES_MIN {
+            self.is_spliced = Some(AtomicBool::new(false));
+        }
+        self
+    }
+
+    /// The owner reads this only when no slice is left, which orders it after every mark.
+    #[inline]
+    pub(super) fn pages(&self) -> Pages {
+        match &self.is_spliced {
+            None => Pages::Reused,
+            Some(is_spliced) if is_spliced.load(Ordering::Relaxed) => Pages::Spliced,
+            Some(_) => Pages::Replaceable { bytes: self.len },
+        }
+    }
+
+    pub(super) fn mark_spliced(&self) {
+        let is_spliced = self.is_spliced.as_ref();
+        is_spliced
+            .expect("reused pages are not spliced")
+            .store(true, Ordering::Relaxed);
     }
 
     /// Like [`Memory::zeroed`], but from the thread's arena if that has any.
@@ -111,18 +162,14 @@ impl Memory {
             (unsafe { alloc_zeroed(layout(len)) }, Origin::Allocated)
         };
         let start = NonNull::new(start).unwrap_or_else(|| handle_alloc_error(layout(len)));
-        Memory { start, len, origin }
+        Memory::new(start, len, origin)
     }
 
     /// The same bytes, with a charge that ends when the result is dropped.
     pub(super) fn with_charge(self: Arc<Memory>, charge: Charge) -> Memory {
-        Memory {
-            start: self.start,
-            len: self.len,
-            origin: Origin::Charged {
-                _loan: Box::new((self, charge)),
-            },
-        }
+        let (start, len) = (self.start, self.len);
+        let _loan = Box::new((self, charge));
+        Memory::new(start, len, Origin::Charged { _loan })
     }
 
     #[inline]
@@ -133,11 +180,8 @@ impl Memory {
     /// The bytes of a vector, which are not aligned.
     #[inline]
     pub(super) fn of_vector(mut bytes: Vec<u8>) -> Memory {
-        Memory {
-            start: NonNull::new(bytes.as_mut_ptr()).expect("a vector has an address"),
-            len: bytes.len(),
-            origin: Origin::Vector { _bytes: bytes },
-        }
+        let start = NonNull::new(bytes.as_mut_ptr()).expect("a vector has an address");
+        Memory::new(start, bytes.len(), Origin::Vector { _bytes: bytes })
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
 use super::costs::{count_copied, count_zeroed};
-use super::memory::Memory;
+use super::memory::{Memory, Pages};
 use crate::account::{Account, Resource};
 
 /// Whether a slice of the owner's memory exists. If none does, all reads through former ones are over.
@@ -54,6 +54,17 @@ impl SharedSlice {
     #[must_use]
     pub fn is_charged(&self) -> bool {
         self.memory.is_charged()
+    }
+
+    /// Whether it may be spliced.
+    #[must_use]
+    pub fn pages(&self) -> Pages {
+        self.memory.pages()
+    }
+
+    /// Keeps its bytes from ever changing. Panics if its pages are [`Pages::Reused`].
+    pub fn mark_spliced(&self) {
+        self.memory.mark_spliced();
     }
 
     /// The bytes.
