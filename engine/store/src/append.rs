@@ -12,6 +12,7 @@ use highwater_base::transaction::Marker;
 use highwater_base::{BatchHeader, Epoch, Now, Offset, Timestamp};
 
 use crate::index::IndexEntry;
+use crate::journal::URGENT_BYTES_MAX;
 use crate::log::{LogEnd, LogId};
 use crate::producer_state::{Arrival, ProducerVerdict, UnknownProducers};
 use crate::segment::{HEADER_BLOCK_BYTES, SEGMENT_BYTES_LIMIT, Stage, block_floor};
@@ -220,6 +221,9 @@ impl Store {
         let state = &mut self.logs[log];
         state.tail.was_used = true;
         state.tail.note_batch(batch.len(), state.ends.end());
+        if batch.len() <= URGENT_BYTES_MAX && !state.is_essential {
+            self.cache_size.note_small_append(now);
+        }
         if stored.is_idempotent() {
             let producers = state.producers.get_or_insert_default();
             let arrival = producers.note(stored, base_offset, now.wall_ms);

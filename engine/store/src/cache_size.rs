@@ -21,6 +21,9 @@ const GENTLE_MS: u64 = 60_000;
 #[derive(Debug, Default)]
 pub(crate) struct CacheSize {
     gentle_until_ns: u64,
+    /// The most that the cache has had, within its target. Spliced buffers go back to the kernel when their
+    /// records are deleted, and replacing them is no growth.
+    reached_bytes: usize,
     /// The size that the last look has allowed.
     target_bytes: usize,
     look_at_ns: u64,
@@ -29,6 +32,7 @@ pub(crate) struct CacheSize {
 }
 
 impl CacheSize {
+    #[inline]
     pub fn note_small_append(&mut self, now: Now) {
         self.gentle_until_ns = now.plus_ms(GENTLE_MS);
     }
@@ -52,6 +56,9 @@ impl Store {
         if is_look_due {
             self.cache_size.target_bytes = self.allowed_cache_bytes();
             self.cache_size.look_at_ns = now.plus_ms(LOOK_EVERY_MS);
+            let size = &mut self.cache_size;
+            let reached = size.reached_bytes.max(self.buffers.bytes_allocated());
+            size.reached_bytes = reached.min(size.target_bytes);
             self.buffers.growth_bytes_max = self.allowed_growth(now);
         }
 
@@ -73,8 +80,8 @@ impl Store {
 
         // An unused allowance adds up only to the largest buffer, so that no burst follows a quiet time.
         let size = self
-            .buffers
-            .bytes_allocated()
+            .cache_size
+            .reached_bytes
             .max(self.config.tail_cache_bytes);
         let raised = self
             .buffers

@@ -1,9 +1,9 @@
 //! Which bytes of a segment this process has not yet read back from the device and verified.
 //!
 //! Every byte starts unchecked, also one that this process wrote or that recovery scanned. A fetch, a
-//! lookup or the scrubber checks a range between two batch boundaries. A checked range may go out by
-//! sendfile, which verifies it again but can only close the connection on failure. The list is bounded:
-//! the shortest checked range is forgotten, and checked again when somebody reads it.
+//! lookup or the scrubber checks a range between two batch boundaries. A checked range may go out from
+//! its file. The sender verifies it again, but can only close the connection on failure. The list is
+//! bounded: the shortest checked range is forgotten, and checked again when somebody reads it.
 //!
 //! With a read cache, a range counts as checked only from a fetch's check until a reader has had its chunk.
 

@@ -141,9 +141,6 @@ impl Store {
                 // Logs that still wait need a longer write.
                 return self.journal.writes.ended.push(flight);
             }
-            if flight.is_urgent {
-                self.cache_size.note_small_append(now);
-            }
             self.issue_flight(flight);
         }
     }

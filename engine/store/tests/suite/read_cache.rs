@@ -1,17 +1,21 @@
 //! The read cache: what it keeps, what gives way, and what must leave it.
 
+use highwater_base::buffer::memory::Pages;
 use highwater_base::disk::DiskOperation;
 use highwater_base::spare_memory::SpareMemory;
-use highwater_base::{Epoch, Offset};
+use highwater_base::{BatchHeader, Epoch, Offset};
 use highwater_store::scrub::ScrubConfig;
-use highwater_store::{LogConfig, LogId, PartitionSpec, Quorum, ReadError, ReadPiece, StoreConfig};
+use highwater_store::{
+    BACKGROUND_LOOKUP, LogConfig, LogId, Lookup, PartitionSpec, Quorum, ReadError, ReadPiece,
+    StoreConfig, StoreEvent,
+};
 
 use crate::support::disk::Keep;
 use crate::support::{Batch, World, spec, test_config};
 
 const MIB: usize = 1 << 20;
-/// With its header, a batch takes about 1/128 MiB.
-const VALUE_BYTES: usize = 8000;
+/// With its header, a batch takes about 1/128 MiB. It is just too long for a small append.
+const VALUE_BYTES: usize = 8140;
 const BATCHES_PER_MIB: usize = 128;
 
 fn config() -> StoreConfig {
@@ -37,14 +41,18 @@ fn fill(world: &mut World, log: LogId, mib: usize) {
 
 /// Logs that are only on the disk.
 fn cold(specs: &[PartitionSpec], mib: usize) -> (World, Vec<LogId>) {
-    let mut world = World::new(config());
+    cold_with(&config(), specs, mib)
+}
+
+fn cold_with(config: &StoreConfig, specs: &[PartitionSpec], mib: usize) -> (World, Vec<LogId>) {
+    let mut world = World::new(config.clone());
     for spec in specs {
         let log = world.create(spec.clone());
         fill(&mut world, log, mib);
     }
     world.shutdown();
 
-    let image = world.restart(config(), Keep::All);
+    let image = world.restart(config.clone(), Keep::All);
     let recover = |spec: &PartitionSpec| world.recover(&image, spec.clone()).expect("recovers").0;
     let logs = specs.iter().map(recover).collect();
     (world, logs)
@@ -133,6 +141,79 @@ fn reading_ahead_grows_until_it_keeps_the_device_busy() {
 }
 
 #[test]
+fn a_cold_consumer_gets_four_mib_for_each_step_of_the_device() {
+    let large = StoreConfig {
+        tail_cache_bytes: 128 * MIB,
+        read_cache_bytes: 512 * MIB,
+        ..test_config()
+    };
+    for (partitions, mib) in [(1, 128), (16, 8)] {
+        let specs = Vec::from_iter((0..partitions).map(|at| spec(at, LogConfig::default())));
+        let (mut world, logs) = cold_with(&large, &specs, mib);
+        world.tick();
+        let cost = consume(&mut world, &logs);
+        assert!(cost.steps <= 128 / 4, "{partitions} partitions: {cost:?}");
+    }
+}
+
+/// Reads a log as a queue does, and returns how often that has needed the device.
+fn scan(world: &mut World, log: LogId, ticket: u64) -> usize {
+    let (mut next, mut reads) = (Offset::ZERO, 0);
+    loop {
+        let mut requests = Vec::new();
+        let bytes = match world.store.read_batches(log, next, ticket, &mut requests) {
+            Lookup::Empty => break,
+            Lookup::Ready(bytes) => bytes,
+            Lookup::Busy => panic!("nothing else is read"),
+            Lookup::Pending => {
+                reads += 1;
+                world.pending.extend(requests);
+                world.settle();
+                let read = world.events.drain(..).find_map(|event| match event {
+                    StoreEvent::LookupRead { result, .. } => result.ok(),
+                    _ => None,
+                });
+                read.expect("it succeeds")
+            }
+        };
+        assert!(world.store.lend_found(log, &bytes));
+
+        let (mut rest, wanted) = (bytes.bytes(), next);
+        while let Ok(header) = BatchHeader::parse(rest) {
+            assert!(header.base_offset <= next.0 && header.verify_crc(rest).is_ok());
+            (next, rest) = (
+                next.max(header.next_offset()),
+                &rest[header.total_bytes()..],
+            );
+        }
+        assert!(next > wanted && rest.is_empty());
+        world.end_turn();
+    }
+    assert_eq!(next, world.store.log_end(log));
+    reads
+}
+
+#[test]
+fn fetches_and_look_ups_share_what_they_have_read() {
+    let (mut world, log) = one_cold(LogConfig::default(), 2);
+    consume(&mut world, &[log]);
+    assert_eq!(scan(&mut world, log, 1), 0);
+    assert_eq!(scan(&mut world, log, BACKGROUND_LOOKUP), 0);
+
+    let (mut world, log) = one_cold(LogConfig::default(), 2);
+    assert!(scan(&mut world, log, 1) > 0);
+    assert_eq!(scan(&mut world, log, 1), 0);
+    assert_eq!(consume(&mut world, &[log]), Cost::default());
+}
+
+#[test]
+fn a_background_job_adds_nothing_to_the_history() {
+    let (mut world, log) = one_cold(LogConfig::default(), 1);
+    assert!(scan(&mut world, log, BACKGROUND_LOOKUP) > 0);
+    assert_eq!(world.store.history_bytes(), 0);
+}
+
+#[test]
 fn a_replay_leaves_half_of_the_cache_to_recent_records() {
     let (mut world, old) = one_cold(LogConfig::default(), 24);
     let live = world.create(spec(1, LogConfig::default()));
@@ -180,7 +261,6 @@ fn the_cache_follows_the_spare_memory_of_the_host() {
 fn the_cache_grows_gently_beside_small_appends() {
     let mut world = World::new(StoreConfig {
         read_cache_bytes: 64 * MIB,
-        journal_logs_min: 1,
         ..config()
     });
     let log = world.create(spec(0, LogConfig::default()));
@@ -198,6 +278,40 @@ fn the_cache_grows_gently_beside_small_appends() {
             "{bytes}"
         );
     }
+}
+
+#[test]
+fn the_cache_keeps_its_size_beside_small_appends_when_spliced_records_are_deleted() {
+    let mut world = World::new(StoreConfig {
+        read_cache_bytes: 64 * MIB,
+        ..config()
+    });
+    let [spliced, later] = [0, 1].map(|at| world.create(spec(at, LogConfig::default())));
+    world.tick();
+    fill(&mut world, spliced, 40);
+    world.pass_ms(250);
+
+    for mib in 0..40 {
+        let (offset, mut pieces) = (Offset(mib * BATCHES_PER_MIB as i64), Vec::new());
+        let read = world.store.read(spliced, offset, MIB, true, &mut pieces);
+        read.expect("it is cached");
+        for piece in pieces {
+            if let ReadPiece::Memory(slice) = piece
+                && slice.pages() != Pages::Reused
+            {
+                slice.mark_spliced();
+            }
+        }
+        world.end_turn();
+    }
+    world.drop_partition(spliced);
+    world.settle();
+    assert!(world.store.buffer_bytes() < 20 * MIB);
+
+    world.append(later, &Batch::of(1, 100)).expect("room");
+    world.pass_ms(250);
+    fill(&mut world, later, 36);
+    assert_eq!(consume(&mut world, &[later]), Cost::default());
 }
 
 #[test]

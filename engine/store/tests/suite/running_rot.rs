@@ -98,7 +98,7 @@ fn a_range_that_was_verified_before_fails_at_its_sender_and_becomes_a_hole() {
             ..
         } = pieces[0]
         else {
-            panic!("a verified range goes out by sendfile");
+            panic!("a verified range goes out from its file");
         };
         let bytes = world.disk.file_bytes(file, offset, len);
         let failure = BatchVerifier::new(expected, len).update(&bytes);
