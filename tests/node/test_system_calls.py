@@ -1,5 +1,5 @@
-"""What the kernel sees: appends are direct I/O on file threads, uncached fetches are sendfile, and
-a partition's files are touched for the core that owns it only. And what is made by system calls is
+"""What the kernel sees: appends are direct I/O on other threads, large fetches are spliced, and a
+partition's files are touched for the core that owns it only. And what is made by system calls is
 synced by some, from the broker's start to its stop (`sync_calls.py`).
 """
 
@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from kit import kafka, machine, waiting
+from kit import kafka
 from kit.highwater import Highwater
 from kit.on_disk import directory_on_disk
-from kit.records import HEADER_BYTES, batches, record_batch
+from kit.records import batches, record_batch
 from node import sync_calls
 from suite import needs
 
@@ -26,12 +26,12 @@ PARTITIONS = 2
 BATCHES = 64
 VALUE = b"v" * 60_000
 HELPER = "disk-helper"
+HUGE_PAGES = Path("/sys/kernel/mm/transparent_hugepage/enabled")
 TRACED = (
-    "openat,open,sendfile,splice,io_uring_enter,fsync,fdatasync,sync_file_range,"
-    "read,readv,pread64,preadv,preadv2,write,writev,pwrite64,pwritev,pwritev2"
+    "openat,open,sendmsg,sendto,splice,io_uring_enter,fsync,fdatasync,sync_file_range,"
+    "write,writev,pwrite64,pwritev,pwritev2"
 )
 WRITES = {"write", "writev", "pwrite64", "pwritev", "pwritev2", "splice"}
-READS = {"read", "readv", "pread64", "preadv", "preadv2"}
 LINE = re.compile(r"^(?P<name>\w+)\((?P<rest>.*)\) += (?P<result>-?\d+)")
 SEGMENT = re.compile(rf"/{TOPIC}/[^/]+/(?P<partition>\d+)/\d+-\d+\.log")
 
@@ -109,7 +109,7 @@ def owners(calls, what):
     return {partition: next(iter(those)) for partition, those in sorted(cores.items())}
 
 
-def check_appends(calls):
+def check_appends(calls, driver):
     opened = [call for call in calls if call.name in ("open", "openat")]
     by_shards = [call for call in opened if call.core.startswith("core-")]
     assert not by_shards, f"opened by a shard: {by_shards[:3]}"
@@ -125,45 +125,33 @@ def check_appends(calls):
     assert not stray, f"opened for buffered writing: {stray[:3]}"
     written = [call for call in calls if call.name in WRITES and call.partition is not None]
     created = [call for call in written if call.core == HELPER and call.rest.endswith(", 0")]
-    assert owners([call for call in written if call not in created], "written") == threads
+    appended = [call for call in written if call not in created]
     files = collections.Counter(call.rest.split(",")[0] for call in created)
     assert not files or max(files.values()) == 1, f"written by {HELPER} more than once: {files}"
+    if driver == "epoll":
+        assert owners(appended, "written") == threads
+        return
+
+    # strace cannot see what goes through a ring.
+    assert not appended, f"written outside the rings: {appended[:3]}"
     rings = {call.core for call in calls if call.name == "io_uring_enter"}
-    assert set(cores.values()) <= rings, f"cores {cores}, rings entered by {rings}"
-    return cores
+    writers = {name.replace("file-io", "bulk-io") for name in threads.values()}
+    assert {*cores.values(), *writers} <= rings, f"cores {cores}, rings entered by {rings}"
 
 
-def fetch_cold(broker, data_dir, cores):
-    """Reads everything with no page in memory; whether all of it came by sendfile."""
-    machine.drop_page_cache(data_dir)
-    calls, fetched = [], {}
+def copied_share(broker):
+    """Reads everything, and returns the share of the bytes that was copied into the socket."""
+    calls = []
     with traced(broker, calls):
-        for partition in range(PARTITIONS):
-            fetched[partition], records = fetch_all(broker, partition)
-            assert records == BATCHES, f"partition {partition}: {records} records"
-    sent = [call for call in calls if call.name == "sendfile" and call.partition is not None]
-    sent = [call for call in sent if call.result > 0]
-    by_file = collections.Counter()
-    for call in sent:
-        by_file[call.partition] += call.result
-    if any(by_file[partition] < total * 0.99 for partition, total in fetched.items()):
-        print(f"  not by files alone yet: {dict(by_file)} of {fetched} bytes by sendfile")
-        return False
-    check_fetches(calls, sent, cores)
-    return True
+        fetched = sum(fetch_all(broker, partition)[0] for partition in range(PARTITIONS))
+    sent = collections.Counter()
+    for call in calls:
+        if call.result > 0 and "socket:" in call.rest:
+            sent[call.name] += call.result
 
-
-def check_fetches(calls, sent, cores):
-    senders = owners(sent, "sent by sendfile")
-    assert senders == cores, f"appended by {cores}, sent by {senders}"
-    reads = [call for call in calls if call.name in READS and call.partition is not None]
-    reads = [call for call in reads if call.core in cores.values()]
-    # A read of one byte finds out whether a page is in memory; the header of a range's first batch
-    # is looked at before the range is sent.
-    stray = [call for call in reads if call.result > 1 and call.result != HEADER_BYTES]
-    assert not stray, f"read by a core: {stray[:3]}"
-    heads = sum(call.result == HEADER_BYTES for call in reads)
-    assert heads <= len(sent), f"{heads} heads of {len(sent)} sends"
+    copied = sent["sendmsg"] + sent["sendto"]
+    assert copied + sent["splice"] >= fetched, f"{dict(sent)} of {fetched} bytes"
+    return copied / fetched
 
 
 def make_and_fill_a_topic(broker):
@@ -173,37 +161,35 @@ def make_and_fill_a_topic(broker):
         produce_all(broker, partition)
 
 
-def check_data_paths(args, data_dir):
+@pytest.mark.parametrize("driver", ["io_uring", "epoll"])
+def test_appends_are_direct_and_leave_the_shard(args, driver):
     # With a larger journal the segments would be written only after the trace.
-    with Highwater(args.binary, data_dir, cores=PARTITIONS, sets=["journal_bytes=1MiB"]) as broker:
+    sets = ["journal_bytes=1MiB", f"io_driver={driver}"]
+    with (
+        directory_on_disk() as data_dir,
+        Highwater(args.binary, data_dir, cores=PARTITIONS, sets=sets) as broker,
+    ):
         with broker.connect() as connection:
             kafka.create_topic(connection, TOPIC, PARTITIONS)
             kafka.create_topic(connection, TICKS, 1)
         calls = []
         with traced(broker, calls):
-            # Without small records beside it, bulk goes through the ring, which strace cannot see.
+            # Without small records beside it, bulk stays in the shard's ring.
             for partition in range(PARTITIONS):
                 produce_all(broker, partition, has_ticks=True)
-        cores = check_appends(calls)
-
-    with Highwater(args.binary, data_dir, cores=PARTITIONS, sets=["read_cache_mb=64"]) as broker:
-        calls = []
-        with traced(broker, calls):
-            for partition in [*range(PARTITIONS)] * 2:
-                fetch_all(broker, partition)
-        assert not [call for call in calls if call.name == "sendfile"], "the cache has it all"
-
-    with Highwater(args.binary, data_dir, cores=PARTITIONS, sets=["read_cache_mb=0"]) as broker:
-        # What no process has seen since the start is checked in memory first, and sent from there.
-        for partition in range(PARTITIONS):
-            fetch_all(broker, partition)
-        # The last of what was checked is kept a while for its reader, and would serve this one too.
-        waiting.until(lambda: fetch_cold(broker, data_dir, cores), "fetches served by files alone")
+        check_appends(calls, driver)
 
 
-def test_appends_are_direct_and_cold_fetches_use_sendfile(args):
-    with directory_on_disk() as data_dir:
-        check_data_paths(args, data_dir)
+def test_large_fetches_from_the_cache_are_not_copied(args):
+    if not HUGE_PAGES.exists() or "[never]" in HUGE_PAGES.read_text():
+        pytest.skip("it needs transparent huge pages")
+    with (
+        directory_on_disk() as data_dir,
+        Highwater(args.binary, data_dir, cores=PARTITIONS, sets=["read_cache_mb=512"]) as broker,
+    ):
+        make_and_fill_a_topic(broker)
+        # A log's first windows are too small for it.
+        assert copied_share(broker) < 0.25
 
 
 def test_what_system_calls_make_is_synced(args):

@@ -458,6 +458,7 @@ pub(crate) fn reactor_config(
         unsent_bytes_max: (config.receive_buffers_mb << 20) / 2,
         receive_bytes_max: config.receive_buffers_mb << 20,
         frame_receive_timeout: Duration::from_millis(config.frame_receive_timeout_ms as u64),
+        splice_bytes: config.splice_bytes(),
         cold_reads_in_flight_max: config.cold_reads_in_flight_max,
         cold_read_ahead_bytes: config.cold_read_ahead_bytes,
         cold_read_share_percent: config.cold_read_share_percent,

@@ -52,7 +52,7 @@ metrics! {
     Gauge "highwater_cores" node(|it| it.cores.len()) "Shards of the node, one thread each."
     Gauge "highwater_topics" first_core(|it| it.topics_of_node) "Topics of the node."
     Gauge "highwater_partitions" first_core(|it| it.partitions_of_node) "Partitions of all topics."
-    /// Resident memory. Most of it is the tail cache, which fills and stays.
+    /// Resident memory. Most of it is the [cache](sizing.md#the-cache), which fills and stays.
     Gauge "highwater_process_resident_bytes" node(|it| it.process.resident_bytes)
         "Memory of the process that is resident."
     /// Open file descriptors, and their limit.

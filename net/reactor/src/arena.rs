@@ -8,15 +8,19 @@
 //!
 //! The arena only cuts buffers from its current chunk. Pools reuse them, and a buffer that a pool drops
 //! returns its pages to the kernel. So resident memory is what the pools count, one chunk and those ahead.
+//!
+//! A core that splices drops large buffers all the time. It cuts its small ones from a second chunk, or each
+//! of them could keep a huge page in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ptr::NonNull;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::Thread;
 
 use highwater_base::buffer::POOL_CLASS_BYTES_MIN;
-use highwater_base::buffer::memory::{Arena, Memory, Region};
+use highwater_base::buffer::memory::{Arena, Memory, Region, SPLICED_BUFFER_BYTES_MIN};
 use highwater_base::limits::{ARENA_CHUNK_BYTES, ARENA_CHUNKS_AHEAD};
 use memmap2::{Advice, MmapMut, MmapRaw};
 use rtrb::{Consumer, Producer, RingBuffer};
@@ -24,11 +28,43 @@ use rtrb::{Consumer, Producer, RingBuffer};
 use crate::config::ReactorConfig;
 use crate::pinning::run_on;
 
-const HUGE_PAGE_BYTES: usize = 2 << 20;
+pub(crate) const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// Chunks of a core that are mapped but not resident, for many logs that take a window in the same turn.
 const SPARE_CHUNKS: usize = 14;
 /// A core takes its first buffers from the heap, so an idle one has no resident chunk.
 const LIGHT_USE_BYTES: usize = 2 << 20;
+
+/// A chunk on huge pages takes two faults, and perhaps some for the helper's own memory.
+const HUGE_FAULTS_MAX: u64 = 8;
+
+/// Whether a core can replace buffers cheaply: the kernel gives huge pages, and the helper keeps up.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FreshPages(Arc<AtomicBool>);
+
+impl FreshPages {
+    #[cfg(test)]
+    pub fn always_ready() -> FreshPages {
+        FreshPages(Arc::new(true.into()))
+    }
+
+    pub fn are_ready(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn set(&self, are_ready: bool) {
+        self.0.store(are_ready, Ordering::Relaxed);
+    }
+}
+
+/// The page faults of the calling thread so far.
+fn page_faults() -> u64 {
+    // SAFETY: all zeros is a valid `rusage`, which lives for the call.
+    unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
+        usage.ru_minflt as u64
+    }
+}
 
 /// [`ARENA_CHUNK_BYTES`] that begin at a huge page.
 struct Chunk {
@@ -113,6 +149,7 @@ impl Drop for Helper {
 struct Chunks {
     resident: Consumer<Arc<Chunk>>,
     spare: Consumer<Arc<Chunk>>,
+    fresh_pages: FreshPages,
 }
 
 /// The arena of one core.
@@ -120,7 +157,9 @@ pub(crate) struct CoreArena {
     chunks: Chunks,
     /// Is dropped after `chunks`.
     helper: Helper,
-    remainder: Option<Remainder>,
+    /// For buffers below `large_bytes_min`, and for the others.
+    remainders: [Option<Remainder>; 2],
+    large_bytes_min: usize,
     /// Buffers are multiples of this, so that no two share a page.
     unit_bytes: usize,
     requested_bytes: usize,
@@ -133,19 +172,23 @@ impl Arena for CoreArena {
         if !fits || self.requested_bytes <= LIGHT_USE_BYTES {
             return None;
         }
-        if let Some(memory) = self.remainder.as_mut().and_then(|it| it.cut(bytes)) {
+        let remainder = &mut self.remainders[usize::from(bytes >= self.large_bytes_min)];
+        if let Some(memory) = remainder.as_mut().and_then(|it| it.cut(bytes)) {
             return Some(memory);
         }
-        let Chunks { resident, spare } = &mut self.chunks;
-        let chunk = resident.pop().or_else(|_| spare.pop());
+
+        let chunk = self.chunks.resident.pop().or_else(|_| {
+            self.chunks.fresh_pages.set(false);
+            self.chunks.spare.pop()
+        });
         self.helper.0.unpark();
         let mut next = Remainder {
             chunk: chunk.ok()?,
             len: ARENA_CHUNK_BYTES,
         };
         let memory = next.cut(bytes);
-        if self.remainder.as_ref().is_none_or(|it| it.len < next.len) {
-            self.remainder = Some(next);
+        if remainder.as_ref().is_none_or(|it| it.len < next.len) {
+            *remainder = Some(next);
         }
         memory
     }
@@ -158,6 +201,7 @@ struct Supply {
     /// The spare chunks, oldest first. The core may have taken some of them.
     unpopulated: VecDeque<Weak<Chunk>>,
     is_used: bool,
+    fresh_pages: FreshPages,
 }
 
 fn hand_over(ring: &mut Producer<Arc<Chunk>>, chunk: Arc<Chunk>) {
@@ -173,12 +217,14 @@ impl Supply {
             spare,
             unpopulated: VecDeque::new(),
             is_used: false,
+            fresh_pages: FreshPages::default(),
         };
         supply.refill_spares();
 
         let chunks = Chunks {
             resident: resident_end,
             spare: spare_end,
+            fresh_pages: supply.fresh_pages.clone(),
         };
         (supply, chunks)
     }
@@ -204,8 +250,11 @@ impl Supply {
         if !self.resident.is_full()
             && let Ok(chunk) = Chunk::map(Advice::HugePage)
         {
+            let faults_before = page_faults();
             chunk.populate();
+            let is_huge = (1..=HUGE_FAULTS_MAX).contains(&(page_faults() - faults_before));
             hand_over(&mut self.resident, Arc::new(chunk));
+            self.fresh_pages.set(is_huge);
             return true;
         }
 
@@ -235,11 +284,18 @@ fn supply_all(mut supplies: Vec<Supply>) {
 pub(crate) fn start(config: &ReactorConfig) -> io::Result<Vec<CoreArena>> {
     let plan = config.cpus.clone();
     let nodes = (0..config.cores).map(|core| config.cpus.numa_node_of(core));
-    start_on(nodes, move |node| {
+    let mut arenas = start_on(nodes, move |node| {
         if let Err(error) = run_on(&plan.helpers_on(node)) {
             tracing::warn!(%error, node, "buffers may not be local to this NUMA node");
         }
-    })
+    })?;
+
+    if config.held_page_bytes_max() > 0 {
+        for arena in &mut arenas {
+            arena.large_bytes_min = SPLICED_BUFFER_BYTES_MIN;
+        }
+    }
+    Ok(arenas)
 }
 
 /// The arenas of cores on these NUMA nodes. `settle` moves the calling thread to the CPUs of a node.
@@ -275,10 +331,15 @@ impl CoreArena {
         CoreArena {
             chunks,
             helper: Helper(helper),
-            remainder: None,
+            remainders: [None, None],
+            large_bytes_min: usize::MAX,
             unit_bytes: page_bytes.max(POOL_CLASS_BYTES_MIN),
             requested_bytes: 0,
         }
+    }
+
+    pub fn fresh_pages(&self) -> FreshPages {
+        self.chunks.fresh_pages.clone()
     }
 }
 
@@ -305,7 +366,9 @@ mod tests {
 
     impl Arena for Watched {
         fn take(&mut self, bytes: usize) -> Option<Memory> {
-            let Chunks { resident, spare } = &self.0.chunks;
+            let Chunks {
+                resident, spare, ..
+            } = &self.0.chunks;
             let next = [resident.peek(), spare.peek()].into_iter().flatten();
             let weak = next.map(|it| (Arc::as_ptr(it), Arc::downgrade(it)));
             self.1.borrow_mut().extend(weak);
@@ -380,6 +443,27 @@ mod tests {
         assert!(
             resident <= used + 2 * ARENA_CHUNK_BYTES,
             "{resident} for {used}"
+        );
+    }
+
+    #[test]
+    fn small_buffers_share_no_huge_page_with_those_that_are_spliced() {
+        let (mut supply, ends) = Supply::new();
+        let mut arena = CoreArena::new(ends, std::thread::current());
+        arena.large_bytes_min = SPLICED_BUFFER_BYTES_MIN;
+        install_arena(Box::new(arena));
+        let _light = SharedBuffer::pooled(LIGHT_USE_BYTES);
+
+        let pairs = [(); 20].map(|()| {
+            while supply.step() {}
+            [POOL_CLASS_BYTES_MIN, 1 << 20].map(SharedBuffer::pooled)
+        });
+        let page = |it: &SharedBuffer| it.bytes().as_ptr().addr() / HUGE_PAGE_BYTES;
+        let first = page(&pairs[0][0]);
+        assert!(
+            pairs
+                .iter()
+                .all(|[small, large]| page(small) == first && page(large) != first)
         );
     }
 

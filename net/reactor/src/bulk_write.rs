@@ -1,8 +1,13 @@
-//! Writes that may reach new blocks, on a helper thread.
+//! Writes that may reach new blocks, on another thread.
 //!
-//! A ring would run them on the core's own thread, where ext4 waits for a commit that is in progress.
+//! The core's ring would run them on the core's own thread, where ext4 waits for a commit that is in
+//! progress. So they go to the core's [`BulkWriter`], which has a second ring. Without that ring, and for
+//! the rare writes that do not make way, each takes one of the file threads.
 
-use std::io::{self, IoSlice};
+mod hand_over;
+mod thread;
+
+use std::io;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, RawFd};
 
@@ -10,6 +15,8 @@ use highwater_base::disk::{FileId, WriteClass};
 use highwater_base::mutants::mutant;
 use highwater_port::Service;
 
+pub(crate) use self::hand_over::BulkWriter;
+use self::thread::Job;
 use crate::core_state::Core;
 use crate::file_io::checked;
 use crate::file_table::Usage;
@@ -22,6 +29,7 @@ use crate::stable_write::Piece;
 pub(crate) const SMALL_BYTES_MAX: usize = 40 << 10;
 
 /// Bytes in two places of memory that follow each other in a file.
+#[derive(Clone, Copy)]
 pub(crate) struct BulkWrite<'a> {
     parts: [&'a [u8]; 2],
     offset: u64,
@@ -67,20 +75,37 @@ impl<'a> BulkWrite<'a> {
         class: WriteClass,
     ) -> io::Result<()> {
         let gate = core.device.gate();
-        if self.len() <= SMALL_BYTES_MAX || !gate.is_limited(core.last_activity_ns.get()) {
-            return self.at_once(core, file, usage).await;
-        }
+        let is_sliced =
+            self.len() > SMALL_BYTES_MAX && gate.is_limited(core.last_activity_ns.get());
 
         // With O_DSYNC each slice would cost a commit of the filesystem.
-        let file = opening::open(core, file, Usage::Plain).await?;
+        let needs_sync = is_sliced && usage == Usage::Durable && !mutant("R14");
+        let file = opening::open(core, file, if is_sliced { Usage::Plain } else { usage }).await?;
         let fd = file.as_raw_fd();
+
+        if let Some(writer) = core.bulk_writer.get() {
+            // SAFETY: the bytes and the file outlive the future, and the disk's workers leak none.
+            return unsafe {
+                let job = Job {
+                    fd,
+                    write: std::mem::transmute::<BulkWrite<'a>, BulkWrite<'static>>(*self),
+                    class: is_sliced.then_some(class),
+                    needs_sync,
+                };
+                writer.write(job).await
+            };
+        }
+
         let write_slices = || {
+            if !is_sliced {
+                return self.write_range(fd, 0..self.len());
+            }
             let mut done = 0;
             while done < self.len() {
                 let write = |bytes| self.write_range(fd, done..done + bytes).map(|()| bytes);
                 done += gate.pass(class, self.len() - done, write)?;
             }
-            if usage == Usage::Durable && !mutant("R14") {
+            if needs_sync {
                 // SAFETY: no memory is involved.
                 checked(unsafe { libc::fdatasync(fd) } as isize)?;
             }
@@ -112,24 +137,33 @@ impl<'a> BulkWrite<'a> {
         unsafe { FileThreads::run(repeat) }.await
     }
 
-    fn write_range(&self, fd: RawFd, mut range: Range<usize>) -> io::Result<()> {
+    /// The vectors of a range of its bytes, and their number.
+    fn vectors(&self, range: Range<usize>) -> ([libc::iovec; 2], usize) {
         let [first, second] = self.parts;
         let border = first.len();
+        let mut parts = [
+            &first[range.start.min(border)..range.end.min(border)],
+            &second[range.start.saturating_sub(border)..range.end.saturating_sub(border)],
+        ];
+
+        // Direct I/O may reject the unaligned address of an empty vector.
+        if parts[0].is_empty() {
+            parts.swap(0, 1);
+        }
+        let vectors = parts.map(|it| libc::iovec {
+            iov_base: it.as_ptr().cast_mut().cast(),
+            iov_len: it.len(),
+        });
+        (vectors, 1 + usize::from(!parts[1].is_empty()))
+    }
+
+    fn write_range(&self, fd: RawFd, mut range: Range<usize>) -> io::Result<()> {
         while !range.is_empty() {
-            let vectors = [
-                IoSlice::new(&first[range.start.min(border)..range.end.min(border)]),
-                IoSlice::new(
-                    &second[range.start.saturating_sub(border)..range.end.saturating_sub(border)],
-                ),
-            ];
-            // Direct I/O may reject the unaligned address of an empty vector.
-            let used =
-                &vectors[usize::from(range.start >= border)..=usize::from(range.end > border)];
+            let (vectors, count) = self.vectors(range.clone());
             let at = (self.offset + range.start as u64) as libc::off_t;
 
-            // SAFETY: an `IoSlice` has the layout of an `iovec`, and its bytes live for the call.
-            match checked(unsafe { libc::pwritev(fd, used.as_ptr().cast(), used.len() as i32, at) })
-            {
+            // SAFETY: the bytes of the vectors live for the call.
+            match checked(unsafe { libc::pwritev(fd, vectors.as_ptr(), count as i32, at) }) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(count) => range.start += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

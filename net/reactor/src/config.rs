@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use highwater_base::CoreId;
-use highwater_base::limits::DISK_OPERATIONS_MAX;
+use highwater_base::limits::{ARENA_CHUNK_BYTES, DISK_OPERATIONS_MAX};
 use highwater_base::volume::VolumeGauge;
 use highwater_port::ConnectionClass;
 
@@ -105,6 +105,8 @@ pub struct ReactorConfig {
     pub unsent_bytes_max: usize,
     /// Unsent records of the tail cache that a party may keep on a core even while the cache is short.
     pub spared_cache_bytes: usize,
+    /// The memory that each core may use for splicing. Without it, all records are copied into sockets.
+    pub splice_bytes: usize,
     /// Connections of clients to the whole process.
     pub connections_max: usize,
     /// The same from one IP address.
@@ -152,6 +154,13 @@ pub struct ReactorConfig {
     pub last_words: fn(&str),
 }
 
+impl ReactorConfig {
+    /// The pages that all sockets of the node may hold. Each core also needs a second chunk of its arena.
+    pub(crate) fn held_page_bytes_max(&self) -> usize {
+        self.splice_bytes.saturating_sub(ARENA_CHUNK_BYTES) * self.cores
+    }
+}
+
 /// Writes a line, or nothing when standard error is closed: that must not end the process.
 fn to_stderr(text: &str) {
     let _ = writeln!(io::stderr(), "{text}");
@@ -176,6 +185,7 @@ impl Default for ReactorConfig {
             send_bytes_max: 64 * 1024 * 1024,
             spared_cache_bytes: 8 * 1024 * 1024,
             unsent_bytes_max: 128 * 1024 * 1024,
+            splice_bytes: 0,
             connections_max: 20_000,
             connections_per_address_max: usize::MAX,
             connections_per_principal_max: usize::MAX,

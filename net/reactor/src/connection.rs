@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::io;
 use std::os::fd::RawFd;
 use std::rc::{Rc, Weak};
 
@@ -14,11 +15,13 @@ use monoio::net::TcpStream;
 
 use crate::accounts::Account;
 use crate::encrypted;
+use crate::file_io::checked;
 use crate::pending_logins::{self, PendingLogin};
 use crate::places::Place;
 use crate::receive_budget::Lease;
 use crate::send_budget::Backlog;
 use crate::signal::Signal;
+use crate::splice::HeldPages;
 use crate::stalls::{LargeFrame, Pace};
 
 /// Shared state of a connection.
@@ -40,6 +43,8 @@ pub(crate) struct Connection<M> {
     pub queue: RefCell<VecDeque<SendPiece>>,
     pub queued_bytes: Cell<usize>,
     pub sent: Cell<usize>,
+    pub held_pages: RefCell<HeldPages>,
+    is_non_blocking: Cell<bool>,
     pub tls: RefCell<Option<Box<Session>>>,
     /// Bytes after `sent` whose ciphertext waits in the session.
     pub encrypted: Cell<usize>,
@@ -92,6 +97,8 @@ impl<M> Connection<M> {
             queue: RefCell::new(VecDeque::new()),
             queued_bytes: Cell::new(0),
             sent: Cell::new(0),
+            held_pages: RefCell::default(),
+            is_non_blocking: Cell::new(false),
             tls: RefCell::new(None),
             encrypted: Cell::new(0),
             pending_login: Cell::new(None),
@@ -117,6 +124,15 @@ impl<M> Connection<M> {
     pub fn is_choked(&self) -> bool {
         let queued = self.queued_bytes.get();
         queued > self.send_bytes_max || queued > 0 && self.awaits_login()
+    }
+
+    /// sendfile and splice have no flag for that.
+    pub fn make_non_blocking(&self) -> io::Result<()> {
+        if !self.is_non_blocking.replace(true) {
+            // SAFETY: no memory is involved.
+            checked(unsafe { libc::fcntl(self.fd, libc::F_SETFL, libc::O_NONBLOCK) } as isize)?;
+        }
+        Ok(())
     }
 
     pub fn awaits_login(&self) -> bool {

@@ -6,7 +6,7 @@
 //! `runtime` starts them.
 
 use highwater_base::mutants::mutant;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 use std::net::UdpSocket;
@@ -14,11 +14,14 @@ use std::os::fd::RawFd;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use highwater_base::allowance::Total;
 use highwater_base::{CoreId, Now};
 use highwater_port::{ConnectionId, Outbox, Service};
 
 use crate::accounts::Accounts;
+use crate::arena::FreshPages;
 use crate::blocking::BlockingHandle;
+use crate::bulk_write::BulkWriter;
 use crate::class::{Classes, OpenConnections};
 use crate::clock::now;
 use crate::config::ReactorConfig;
@@ -36,8 +39,17 @@ use crate::rings::Post;
 use crate::send_budget::SendBudget;
 use crate::signal::Signal;
 use crate::slices::Slices;
+use crate::splice::Splicer;
 use crate::stalls::Stalls;
 use crate::watchdog::Pulse;
+
+/// What a core shares with other threads.
+pub(crate) struct Shared {
+    pub open: OpenConnections,
+    pub schedule: Arc<Schedule>,
+    pub held_pages: Total,
+    pub fresh_pages: FreshPages,
+}
 
 /// State of one core.
 pub(crate) struct Core<S: Service> {
@@ -61,10 +73,13 @@ pub(crate) struct Core<S: Service> {
     pub opener: Opener,
     pub file_turns: FileTurns,
     pub slices: Slices<S::Message>,
+    pub splicer: Splicer,
     pub stalls: Stalls,
     pub accounts: Accounts,
     pub send_budget: SendBudget,
     pub disk: DiskQueues,
+    /// Absent under epoll, and if the kernel has refused its ring.
+    pub bulk_writer: OnceCell<Rc<BulkWriter>>,
     pub blocking: BlockingHandle,
     pub offload: Offload,
     /// Only core 0 has one.
@@ -90,11 +105,16 @@ impl<S: Service> Core<S> {
         service: ManuallyDrop<S>,
         post: Post<Envelope<S::Message>>,
         (blocking, pools): (BlockingHandle, Pools),
-        (open, schedule): (OpenConnections, Arc<Schedule>),
+        shared: Shared,
         datagrams: Option<UdpSocket>,
     ) -> Core<S> {
         let files = FileTable::new(config.data_dir.clone(), config.open_files_max);
-        let classes = Classes::new(&config, open);
+        let classes = Classes::new(&config, shared.open);
+        let splicer = Splicer::new(
+            shared.fresh_pages,
+            shared.held_pages,
+            config.held_page_bytes_max(),
+        );
         let file_turns = FileTurns::new(config.cold_reads_in_flight_max);
         let accounts = Accounts::new(service.accounts());
         let send_budget = SendBudget::new(config.unsent_bytes_max, Arc::clone(&accounts.shared));
@@ -119,17 +139,19 @@ impl<S: Service> Core<S> {
             file_turns,
             overwrites,
             slices: Slices::new(),
+            splicer,
             stalls: Stalls::default(),
             accounts,
             send_budget,
             disk: DiskQueues::default(),
+            bulk_writer: OnceCell::new(),
             offload: Offload::new(pools, blocking.doorbell.clone()),
             blocking,
             pulse,
             turn: Signal::default(),
             timer: Signal::default(),
             idle: Signal::default(),
-            device: Device::new(schedule),
+            device: Device::new(shared.schedule),
             last_activity_ns: Cell::new(0),
             armed_deadline_ns: Cell::new(u64::MAX),
             shutting_down: Cell::new(false),

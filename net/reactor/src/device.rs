@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gate::BulkGate;
+pub(crate) use gate::Slice;
 use latency::Latencies;
 pub(crate) use schedule::Schedule;
 
@@ -68,6 +69,10 @@ impl Device {
             line: RefCell::default(),
             changed: Signal::default(),
         }
+    }
+
+    pub fn schedule(&self) -> Arc<Schedule> {
+        Arc::clone(&self.schedule)
     }
 
     pub fn gate(&self) -> &BulkGate {

@@ -6,7 +6,8 @@
 //! have requests that nobody waits for: one slice at a time. Those and large reads wait for the
 //! schedule of the [`crate::device`].
 
-use highwater_base::mutants::mutant;
+mod zeroing;
+
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -25,23 +26,23 @@ use highwater_port::Service;
 use monoio::buf::{IoBuf, IoBufMut};
 use monoio::fs::File;
 
+use self::zeroing::zero_work;
 use crate::blocking::{Task, disk_error};
-use crate::bulk_write::{BulkWrite, SMALL_BYTES_MAX};
+use crate::bulk_write::{BulkWrite, BulkWriter, SMALL_BYTES_MAX};
 use crate::core_state::Core;
+use crate::driver::is_epoll;
 use crate::file_table::Usage;
 use crate::signal::Signal;
 use crate::stable_write::{Piece, PrivateCopy};
-use crate::{file_io, opening};
+use crate::{file_io, opening, pinning};
 
-/// Bytes zeroed by one write.
-const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
 /// A larger read makes way for durable writes.
 const HOT_READ_BYTES_MAX: usize = 64 * 1024;
 /// Beside writes, a request that nobody waits for transfers slices of at least this size.
 const ASIDE_SLICE_BYTES: usize = 64 * 1024;
 /// Large reads under way at once on a core.
 const BULK_READS_MAX: usize = 16;
-/// Each bulk write takes a thread, so the cores divide this many workers for each size among them.
+/// Without a ring each bulk write takes a thread, so the cores divide this many workers for each size among them.
 const NODE_WRITERS: usize = 512;
 const CORE_WRITERS_MIN: usize = 8;
 
@@ -237,6 +238,8 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>) {
     spawn(half, |it| &it.hot);
     spawn(writers, |it| &it.small_writes);
     spawn(writers, |it| &it.large_writes);
+    // One more write is that of `zero_work`.
+    start_bulk_writer(core, 2 * writers.max(1) + 1);
 
     let zeroing = Rc::clone(core);
     monoio::spawn(async move { zero_work(&zeroing).await });
@@ -246,6 +249,19 @@ pub(crate) fn start<S: Service>(core: &Rc<Core<S>>) {
     }
     let core = Rc::clone(core);
     monoio::spawn(async move { work_aside(&core).await });
+}
+
+fn start_bulk_writer<S: Service>(core: &Core<S>, writes_max: usize) {
+    if is_epoll() {
+        return;
+    }
+    let cpus = pinning::file_cpus(&core.config, core.id.0.into());
+    match BulkWriter::start(core.id, cpus, core.device.schedule(), writes_max) {
+        Ok(writer) => drop(core.bulk_writer.set(writer)),
+        Err(error) => tracing::warn!(%error, core = core.id.0,
+            "this core has no second ring, so its large writes take more CPU; raise the limits on \
+             locked memory (ulimit -l) and on threads (ulimit -u)"),
+    }
 }
 
 async fn read_in_bulk<S: Service>(core: &Rc<Core<S>>) {
@@ -503,51 +519,6 @@ async fn read_all(
     }
     buffer.set_filled(done);
     Ok(done)
-}
-
-async fn zero_work<S: Service>(core: &Rc<Core<S>>) {
-    let zeros = Rc::new(AlignedBuffer::with_capacity(ZERO_CHUNK_BYTES));
-    loop {
-        let request = core.disk.zero.next().await;
-        let token = request.token;
-        let DiskOperation::Zero { file, offset, len } = request.operation else {
-            unreachable!("only zeroing is queued here");
-        };
-        let result = zero(core, &zeros, file, offset, len).await;
-        core.files.borrow_mut().release(file);
-        complete(core, token, result);
-    }
-}
-
-async fn zero<S: Service>(
-    core: &Rc<Core<S>>,
-    zeros: &Rc<AlignedBuffer>,
-    file: FileId,
-    offset: u64,
-    len: u64,
-) -> io::Result<usize> {
-    let mut done = 0;
-    while done < len {
-        let chunk = (len - done).min(ZERO_CHUNK_BYTES as u64) as usize;
-        let piece = Piece {
-            buffer: Rc::clone(zeros),
-            start: 0,
-            len: chunk,
-            offset: offset + done,
-        };
-        let write = BulkWrite::new(piece.offset, [Some(&piece), None]);
-        let written = write.making_way(core, file, Usage::Plain, WriteClass::Bulk);
-        if let Err(error) = written.await {
-            write.after_failure(core, file, Usage::Plain, error).await?;
-        }
-        done += chunk as u64;
-    }
-    // The extents just written become part of the file for good.
-    if !mutant("R05") {
-        let file = opening::open(core, file, Usage::Plain).await?;
-        file_io::sync_data(&file).await?;
-    }
-    Ok(0)
 }
 
 /// A range of a buffer the kernel writes to a file; may reach beyond the filled part (padding).

@@ -105,34 +105,16 @@ pub(crate) fn send_pieces(
     })
 }
 
-/// Encrypts cached pages of a file, and returns how many bytes. `None` when the socket is full.
-pub(crate) fn send_range(
-    fd: RawFd,
-    session: &mut Session,
-    file: RawFd,
-    at: u64,
-    len: usize,
-) -> io::Result<Option<usize>> {
-    PLAINTEXT.with_borrow_mut(|buffer| {
-        let mut done = 0;
-        while done < len && send_output(fd, session)? {
-            let (wanted, offset) = (buffer.len().min(len - done), at + done as u64);
-            // SAFETY: the buffer has room for `wanted` bytes, and lives for the call.
-            let read = unsafe {
-                libc::pread(
-                    file,
-                    buffer.as_mut_ptr().cast(),
-                    wanted,
-                    offset as libc::off_t,
-                )
-            };
-            match usize::try_from(read).map_err(|_| io::Error::last_os_error())? {
-                0 => return Ok(Some(done)),
-                count => done += send_plaintext(fd, session, &buffer[..count])?,
-            }
+/// Encrypts bytes until the socket is full, and returns how many.
+pub(crate) fn send_bytes(fd: RawFd, session: &mut Session, bytes: &[u8]) -> io::Result<usize> {
+    let mut done = 0;
+    for part in bytes.chunks(PLAINTEXT_BYTES_MAX) {
+        if !send_output(fd, session)? {
+            break;
         }
-        Ok((done > 0).then_some(done))
-    })
+        done += send_plaintext(fd, session, part)?;
+    }
+    Ok(done)
 }
 
 /// The reader's state under TLS.

@@ -1,4 +1,4 @@
-//! The helper threads of a core, for calls that may sleep in the filesystem: opens, writes into new blocks,
+//! The helper threads of a core, for calls that may sleep in the filesystem: opens, syncs, some writes,
 //! and under epoll all reads and writes.
 //!
 //! The core hands a call to an idle thread through one atomic pointer, so it neither locks nor allocates.

@@ -19,7 +19,7 @@ pub(crate) struct FileTurns {
     taken: Cell<usize>,
     /// Those in line, the next one first.
     line: RefCell<VecDeque<Rc<Signal>>>,
-    /// Idle buffers for verifying a chunk; at most one for each turn.
+    /// Idle buffers for reading a chunk; at most one for each turn.
     buffers: RefCell<Vec<Vec<u8>>>,
 }
 

@@ -15,7 +15,9 @@ use crate::file_threads::FileThreads;
 use crate::signal::yield_now;
 
 fn waits_for_another_thread<S: Service>(core: &Core<S>) -> bool {
-    core.device.durable_in_flight() > 0 || FileThreads::is_busy()
+    core.device.durable_in_flight() > 0
+        || FileThreads::is_busy()
+        || core.bulk_writer.get().is_some_and(|it| it.is_busy())
 }
 
 async fn spin<S: Service>(core: &Core<S>) {

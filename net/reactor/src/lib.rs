@@ -8,11 +8,12 @@
 //! One turn of a core: everything that is ready is stepped into the service; then `turn` calls
 //! `end_turn` once and carries the outbox out (disk requests, sends, connects, mail). Sockets:
 //! `listener` accepts and `dial` connects, `reader` takes whole frames in, `writer` sends gathered
-//! bytes and files, `datagrams` is apart from all that. Work that can wait runs in `slices`. `watchdog` is
-//! a process of its own beside them.
+//! bytes, pages (`splice`) and files, `datagrams` is apart from all that. Work that can wait runs in
+//! `slices`. `watchdog` is a process of its own beside them.
 //!
-//! `disk` dispatches disk requests. Reads and most `overwrites` go through the ring, `opening` and
-//! `bulk_write` use the core's `file_threads`, and `blocking` creates and removes files for all cores.
+//! `disk` dispatches disk requests. Reads and most `overwrites` go through the ring, `opening` uses the
+//! core's `file_threads`, `bulk_write` has a thread with a second ring, and `blocking` creates and removes
+//! files for all cores.
 //!
 //! Where the kernel refuses a ring, a core runs on epoll (`driver`). Only `readiness`, `file_io` and the
 //! places that take a socket know the difference.
@@ -22,7 +23,7 @@
 //!
 //! With TLS, `handshake` comes before `reader::start`, and its computations run on the threads of
 //! `offload`. `encrypted` then replaces the three places where bytes pass: the read, the gathered send and
-//! sendfile.
+//! the send from a file.
 
 #![deny(clippy::print_stdout, clippy::print_stderr)] // They panic when nobody reads.
 #![allow(clippy::disallowed_methods)] // Clocks and threads are this crate's business.
@@ -91,6 +92,7 @@ mod send_budget;
 mod send_file;
 mod signal;
 mod slices;
+mod splice;
 mod stable_write;
 mod stalls;
 mod stream;

@@ -20,6 +20,7 @@ use crate::class::Full;
 use crate::connection::Connection;
 use crate::pending_logins::PendingLogin;
 use crate::places::Place;
+use crate::splice::HeldPages;
 
 /// Ends the connection of a host that is gone after five minutes. The first probe comes before common load
 /// balancers forget an idle connection.
@@ -35,6 +36,7 @@ pub(crate) struct Socket {
     pub tls: Option<Box<Session>>,
     pub pending_login: Option<PendingLogin>,
     pub place: Option<Place>,
+    pub held_pages: HeldPages,
     pub party: Party,
     pub info: ConnectionInfo,
     pub frame_bytes_max: usize,
@@ -54,6 +56,7 @@ impl Socket {
             tls: None,
             pending_login: None,
             place: None,
+            held_pages: HeldPages::default(),
             party: info.party(),
             info,
             frame_bytes_max,
@@ -73,6 +76,7 @@ impl Socket {
             tls: connection.tls.take(),
             pending_login: connection.pending_login.take(),
             place: connection.place.take(),
+            held_pages: connection.held_pages.take(),
             party: connection.account().party().clone(),
             info: connection.info,
             frame_bytes_max: connection.frame_bytes_max,
@@ -138,6 +142,10 @@ impl Doorbell {
             control: AtomicU8::new(0),
             completions: std::sync::Mutex::new(Vec::new()),
         })
+    }
+
+    pub fn fd(&self) -> RawFd {
+        self.eventfd.as_raw_fd()
     }
 
     /// A descriptor to read the eventfd through.

@@ -4,8 +4,12 @@
 //! tasks keep a core busy by yielding, `signal::wake_yielded` awaits this: a read that completes at
 //! once, so that the core goes into the kernel and comes straight back.
 
-use std::io;
+use std::fs;
+use std::io::{self, Write};
+use std::os::fd::FromRawFd;
 
+use crate::driver::is_epoll;
+use crate::file_io::checked;
 use crate::mailbox::Doorbell;
 use crate::readiness::BellReader;
 
@@ -16,7 +20,8 @@ const PASSES_MIN: u32 = 8;
 
 /// One task's way to park.
 pub(crate) struct Parking {
-    bell: Doorbell,
+    /// Epoll reports only changes, so there the task rings before each wait.
+    bell: Option<Doorbell>,
     reader: BellReader,
     due_at_ns: u64,
     passes: u32,
@@ -24,8 +29,11 @@ pub(crate) struct Parking {
 
 impl Parking {
     pub fn new() -> io::Result<Parking> {
-        let bell = Doorbell::new()?;
-        let reader = BellReader::new(&bell)?;
+        let bell = is_epoll().then(Doorbell::new).transpose()?;
+        let reader = match &bell {
+            Some(bell) => BellReader::new(bell)?,
+            None => BellReader::in_ring(always_readable()?)?,
+        };
         Ok(Parking {
             bell,
             reader,
@@ -47,7 +55,18 @@ impl Parking {
 
     /// Returns when the core has submitted its operations and has taken their completions.
     pub async fn park(&mut self) {
-        self.bell.count_one();
+        self.bell.iter().for_each(Doorbell::count_one);
         self.reader.wait().await;
     }
+}
+
+/// A semaphore with a count that its reads never use up.
+fn always_readable() -> io::Result<fs::File> {
+    // SAFETY: no memory is involved.
+    let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_SEMAPHORE) };
+    checked(fd as isize)?;
+    // SAFETY: it was just made, and nobody else owns it.
+    let mut semaphore = unsafe { fs::File::from_raw_fd(fd) };
+    semaphore.write_all(&(u64::MAX - 1).to_ne_bytes())?;
+    Ok(semaphore)
 }

@@ -55,7 +55,7 @@ pub(crate) fn start<S: Service>(
 ) {
     let (info, frame_bytes_max) = (socket.info, socket.frame_bytes_max);
     let (tls, pending_login) = (socket.tls.take(), socket.pending_login.take());
-    let place = socket.place.take();
+    let (place, held_pages) = (socket.place.take(), std::mem::take(&mut socket.held_pages));
     let account = core.accounts.of(socket.party.clone());
     let fd = socket.into_raw_fd();
     // SAFETY: the descriptor is an open socket that nobody else owns.
@@ -73,6 +73,7 @@ pub(crate) fn start<S: Service>(
     let connection = Connection::new(id, info, socket, frame_bytes_max, send_bytes_max, account);
     let connection = Rc::new(connection);
     connection.tls.replace(tls);
+    connection.held_pages.replace(held_pages);
     if let Some(pending) = pending_login {
         pending_logins::restrict(&connection, pending);
     }
@@ -187,6 +188,7 @@ async fn run<S: Service>(
     budget.trim(lease, 0);
     budget.with_pool(|pool| pool.put(buffer.into_memory()));
     stop_writer(&connection).await;
+    connection.held_pages.take().release_at_close(connection.fd);
     drop(stream);
 }
 

@@ -84,12 +84,16 @@ pub(crate) enum BellReader {
 impl BellReader {
     pub fn new(bell: &Doorbell) -> io::Result<BellReader> {
         let eventfd = bell.reader()?;
-        Ok(match is_epoll() {
-            true => BellReader::Epoll(register(eventfd)?),
-            false => BellReader::Ring {
-                file: File::from_std(eventfd.into())?,
-                counter: vec![0; 8],
-            },
+        match is_epoll() {
+            true => register(eventfd).map(BellReader::Epoll),
+            false => BellReader::in_ring(eventfd.into()),
+        }
+    }
+
+    pub fn in_ring(eventfd: std::fs::File) -> io::Result<BellReader> {
+        Ok(BellReader::Ring {
+            file: File::from_std(eventfd)?,
+            counter: vec![0; 8],
         })
     }
 

@@ -1,5 +1,6 @@
 //! Starts one pinned thread per core, waits for signals, stops them.
 
+use highwater_base::allowance::Total;
 use highwater_base::mutants::mutant;
 use std::io::{self, ErrorKind, Write};
 use std::mem::ManuallyDrop;
@@ -18,7 +19,7 @@ use crate::arena::{self, CoreArena};
 use crate::blocking::{self, BlockingHandle};
 use crate::class::OpenConnections;
 use crate::config::{Deal, ReactorConfig};
-use crate::core_state::Core;
+use crate::core_state::{Core, Shared};
 use crate::device::Schedule;
 use crate::file_threads::FileThreads;
 use crate::mailbox::{
@@ -100,7 +101,7 @@ struct Seed<M> {
     post: Post<Envelope<M>>,
     letterbox: Letterbox<M>,
     helpers: (BlockingHandle, Pools),
-    shared: (OpenConnections, Arc<Schedule>),
+    shared: Shared,
     made: Sender<Result<(), String>>,
     go: Receiver<OpenSockets>,
     accepting: Sender<()>,
@@ -147,6 +148,7 @@ pub fn run<S: Service>(
     let outside_post = OutsidePost::new(post.collect());
     let open = OpenConnections::default();
     let schedule = Arc::new(Schedule::new(config.cold_read_share_percent));
+    let held_pages = Total::default();
     let make = Arc::new(make);
     let (made, made_results) = channel();
     let (accepting, accepting_signals) = channel();
@@ -168,7 +170,12 @@ pub fn run<S: Service>(
                 outside: Arc::clone(&outside[index]),
             },
             helpers: (blocking, pools.clone()),
-            shared: (open.clone(), Arc::clone(&schedule)),
+            shared: Shared {
+                open: open.clone(),
+                schedule: Arc::clone(&schedule),
+                held_pages: held_pages.clone(),
+                fresh_pages: arena.fresh_pages(),
+            },
             made: made.clone(),
             go,
             accepting: accepting.clone(),

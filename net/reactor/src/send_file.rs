@@ -1,15 +1,17 @@
-//! Zero-copy from a file to a socket, without ever blocking the core on a cold page.
+//! Sends ranges of files through the page cache, without ever blocking the core on a cold page. They are
+//! what the cache could not keep or lend.
 //!
-//! The socket becomes non-blocking with its first file. Pages are looked for with cachestat(2) and
-//! RWF_NOWAIT, and missing ones are waited for by a read through the ring.
+//! A follower verifies batches itself, and gets them by sendfile. For a consumer, the sender has to read them
+//! to verify them ([`VerifiedRange`]), and then sends those very bytes.
+//!
+//! Pages are looked for with cachestat(2) and RWF_NOWAIT, and missing ones are waited for by a read through
+//! the ring.
 //!
 //! Pages are read ahead in a window. It covers the range at hand; once ranges follow each other
 //! without a gap it runs on beyond it, up to what may be read, so that the disk works while the
 //! client digests the last answer. The connections that send files at the same time share the
 //! window, and take turns ([`FileTurns`]): of many, each reads no further than its next chunk.
 //! Beside writes, each reads what the [`Device`] admits.
-//!
-//! Each batch is read from the page cache and verified before any byte of it is sent ([`VerifiedRange`]).
 
 use highwater_base::mutants::mutant;
 use highwater_tls::Session;
@@ -28,12 +30,14 @@ use highwater_base::batch_verifier::ExpectedBatches;
 use crate::config::ReactorConfig;
 use crate::counters::{self, Count};
 use crate::device::Device;
+use crate::file_io::checked;
 use crate::file_turns::{FileTurns, Turn};
 use crate::signal::{Signal, yield_now};
+use crate::splice::or_none_sent;
 use crate::verified_range::VerifiedRange;
 use crate::{encrypted, file_io, readiness};
 
-/// Bytes handed to one sendfile call, after which other connections get their turn.
+/// Bytes handed to the socket at once, after which other connections get their turn.
 const CHUNK_BYTES: u64 = 512 * 1024;
 /// The same beside writes, whose completions wait for the core.
 const CHUNK_BESIDE_WRITES_BYTES: u64 = 128 * 1024;
@@ -42,9 +46,8 @@ const CHUNK_BESIDE_WRITES_BYTES: u64 = 128 * 1024;
 const READ_AHEAD_STEP_BYTES: u64 = 1024 * 1024;
 /// The least that one call requests, however little the device is set to read ahead.
 const WILL_NEED_BYTES_MIN: usize = 128 * 1024;
-/// How often verified pages may be evicted before one chunk is sent. Then the range is reported as
-/// unreadable, and the store serves its batches from its own memory.
-const EVICTIONS_MAX: usize = 16;
+/// A socket that was full gets at least this much in its next turn.
+const AFTER_FULL_BYTES_MIN: u64 = 64 * 1024;
 
 /// The number of cachestat(2) on every architecture that the engine runs on; libc does not have it
 /// for all of them.
@@ -66,14 +69,13 @@ pub(crate) struct Sender {
     probe: Vec<u8>,
     /// The range being sent, unless its receiver verifies it.
     verified: Option<VerifiedRange>,
-    /// A page was seen in the page cache. Some filesystems, such as ZFS, never show one.
-    sees_page_cache: bool,
-    is_non_blocking: bool,
+    /// Twice what the socket has taken last, if that was not all. More would be read in vain.
+    appetite_bytes: u64,
     /// Set when its turn to send has come.
     turn: Rc<Signal>,
 }
 
-/// Where to send: a descriptor and a view of it to wait on.
+/// Where to send: a non-blocking descriptor and a view of it to wait on.
 #[derive(Clone, Copy)]
 pub(crate) struct Socket<'a> {
     pub fd: RawFd,
@@ -82,11 +84,25 @@ pub(crate) struct Socket<'a> {
 }
 
 impl Socket<'_> {
-    /// Returns how many bytes of the file were taken; `None` when the socket is full.
-    fn send(self, file: RawFd, at: u64, len: usize) -> io::Result<Option<usize>> {
-        match self.tls.borrow_mut().as_mut() {
-            None => send_chunk(self.fd, file, at, len),
-            Some(session) => encrypted::send_range(self.fd, session, file, at, len),
+    /// Returns how many bytes were taken.
+    fn send(self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(session) = self.tls.borrow_mut().as_mut() {
+            return encrypted::send_bytes(self.fd, session, bytes);
+        }
+        let (start, len) = (bytes.as_ptr().cast(), bytes.len());
+        // SAFETY: the bytes live for the call.
+        or_none_sent(checked(unsafe {
+            libc::send(self.fd, start, len, libc::MSG_NOSIGNAL)
+        }))
+    }
+
+    /// The same for cached pages of a file, without TLS.
+    fn send_file(self, file: RawFd, chunk: &Range<u64>) -> io::Result<usize> {
+        let (mut offset, len) = (chunk.start as libc::off_t, chunk.end - chunk.start);
+        // SAFETY: `offset` lives for the call.
+        match checked(unsafe { libc::sendfile(self.fd, file, &mut offset, len as usize) }) {
+            Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
+            sent => or_none_sent(sent),
         }
     }
 
@@ -113,8 +129,7 @@ impl Sender {
             ahead: None,
             probe: Vec::new(),
             verified: None,
-            sees_page_cache: false,
-            is_non_blocking: false,
+            appetite_bytes: CHUNK_BYTES,
             turn: Rc::default(),
         }
     }
@@ -127,7 +142,9 @@ impl Sender {
 
     /// Where the file is corrupt or unreadable, after a failed send from `position`.
     pub fn failed_at(&self, position: u64) -> u64 {
-        self.verified.as_ref().map_or(position, VerifiedRange::end)
+        self.verified
+            .as_ref()
+            .map_or(position, VerifiedRange::failed_at)
     }
 
     /// Sends from the front of `range`; returns how many bytes, at least one. Pages up to
@@ -141,76 +158,53 @@ impl Sender {
         readable_end: u64,
     ) -> io::Result<usize> {
         let (file, at) = (source.as_raw_fd(), range.start);
-        if !std::mem::replace(&mut self.is_non_blocking, true) {
-            set_non_blocking(socket.fd)?;
-        }
         let chunk_bytes = device
             .limit()
             .map_or(CHUNK_BYTES, |_| CHUNK_BESIDE_WRITES_BYTES);
-        let chunk_at = |start: u64| start..range.end.min(start + chunk_bytes);
         let ahead_end = if self.sent == Some((file, at)) {
             readable_end.max(range.end)
         } else {
             range.end
         };
-        let (mut evictions, mut has_yielded) = (0, false);
+        let is_copied = self.verified.is_some() || socket.tls.borrow().is_some();
+
         let count = loop {
+            // A turn reads one chunk at most.
             let turn = turns.take(&self.turn).await;
-            // A turn reads one chunk at most: the next one to verify, or the one to send unverified.
-            let to_read = match &self.verified {
-                Some(verified) if verified.end() > at => None,
-                Some(verified) => Some(chunk_at(verified.next_read())),
-                None => Some(chunk_at(at)),
+            let start = self.verified.as_ref().map_or(at, VerifiedRange::next_read);
+            let chunk = start..range.end.min(start + chunk_bytes.min(self.appetite_bytes));
+            self.load((turns, device), source, &chunk, (ahead_end, chunk_bytes))
+                .await;
+            let sent = if is_copied {
+                self.send_copy(&turn, source, socket, chunk).await?
+            } else {
+                self.wait_for_ends(source, chunk.clone()).await?;
+                Some(socket.send_file(file, &chunk)?)
             };
-            if let Some(chunk) = to_read {
-                let ahead = (ahead_end, chunk_bytes);
-                self.load((turns, device), source, &chunk, ahead).await?;
-                let first = chunk.start;
-                self.verify(&turn, source, chunk, at).await?;
-                self.sees_page_cache = self.sees_page_cache || is_resident(file, first);
-                has_yielded = self.verified.is_some();
-            }
-            let verified_end = self.verified.as_ref().map(VerifiedRange::end);
-            let end = chunk_at(at).end.min(verified_end.unwrap_or(range.end));
-            if end <= at {
-                continue;
-            }
-            if self.rewind_if_evicted(file, at..end) {
-                evictions += 1;
-                if evictions < EVICTIONS_MAX {
-                    continue;
-                }
-                let reason = "verified pages are evicted before they can be sent";
-                return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-            }
-            let sent = socket.send(file, at, (end - at) as usize)?;
+
             drop(turn);
             match sent {
-                Some(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Some(0) => readiness::writable(socket.stream).await?,
                 Some(count) => break count,
-                None => readiness::writable(socket.stream).await?,
-            }
-            evictions = 0;
-            if let Some(verified) = &mut self.verified {
-                verified.rewind_if_expired();
+                None => {}
             }
         };
         socket.flush().await?;
-        if !has_yielded {
+        if !is_copied {
             yield_now().await;
         }
         self.sent = Some((file, at + count as u64));
         Ok(count)
     }
 
-    /// Brings a chunk into the page cache, and reads ahead up to `ahead_end`.
+    /// Requests the pages of a chunk, and reads ahead up to `ahead_end`.
     async fn load(
         &mut self,
         (turns, device): (&FileTurns, &Device),
         source: &Rc<File>,
         chunk: &Range<u64>,
         (ahead_end, chunk_bytes): (u64, u64),
-    ) -> io::Result<()> {
+    ) {
         let file = source.as_raw_fd();
         let (is_cold, senders) = (!is_cached(file, chunk), turns.wanted().max(1) as u64);
         let share = |bytes: u64| (bytes.min(self.window_bytes) / senders).max(chunk_bytes);
@@ -233,54 +227,54 @@ impl Sender {
                 self.read_ahead(file, chunk.start, ahead_end, window_bytes);
             }
         }
-        // Verification reads all pages anyway.
-        match self.verified {
-            Some(_) => Ok(()),
-            None => self.wait_for_ends(source, chunk.clone()).await,
-        }
     }
 
-    /// Reads a chunk through the page cache and verifies it. After a failure the file's pages leave the
-    /// page cache, in case the device has the right bytes.
-    async fn verify(
+    /// Reads a chunk, and sends what has passed of it. Returns how many bytes the socket has taken, or
+    /// `None` if none could be offered yet.
+    async fn send_copy(
         &mut self,
         turn: &Turn<'_>,
         source: &Rc<File>,
+        socket: Socket<'_>,
         chunk: Range<u64>,
-        sent: u64,
-    ) -> io::Result<()> {
-        let Some(verified) = &mut self.verified else {
-            return Ok(());
-        };
+    ) -> io::Result<Option<usize>> {
         let mut buffer = turn.take_buffer();
         buffer.clear();
         buffer.reserve_exact(CHUNK_BYTES as usize);
         let into = buffer.slice_mut(..(chunk.end - chunk.start) as usize);
         let (read, into) = file_io::read_cached_at(source, into, chunk.start).await;
         let buffer = into.into_inner();
-        let result = read.and_then(|count| match count {
-            0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => verified.update(&buffer[..count], sent),
-        });
+        let result = read.and_then(|count| self.offer(&buffer[..count], socket));
         turn.return_buffer(buffer);
-        if result.is_err() {
+
+        // The device may have the right bytes.
+        if result.as_ref().is_err_and(is_of_file) {
             // SAFETY: no memory is involved.
             unsafe { libc::posix_fadvise(source.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
         }
         result
     }
 
-    /// Whether verified pages have left the page cache, so that sendfile would read them from the device.
-    /// They are then verified again.
-    fn rewind_if_evicted(&mut self, file: RawFd, chunk: Range<u64>) -> bool {
-        let Some(verified) = self.verified.as_mut().filter(|_| self.sees_page_cache) else {
-            return false;
+    fn offer(&mut self, read: &[u8], socket: Socket<'_>) -> io::Result<Option<usize>> {
+        let bytes = match &mut self.verified {
+            _ if read.is_empty() => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Some(verified) => verified.verify(read)?,
+            None => read,
         };
-        if is_cached(file, &chunk) || mutant("R20") {
-            return false;
+        if bytes.is_empty() {
+            self.appetite_bytes = CHUNK_BYTES;
+            return Ok(None);
         }
-        verified.rewind();
-        true
+
+        let count = socket.send(bytes)?;
+        if let Some(verified) = &mut self.verified {
+            verified.note_sent(&bytes[..count])?;
+        }
+        self.appetite_bytes = match count < bytes.len() {
+            true => AFTER_FULL_BYTES_MIN.max(2 * count as u64),
+            false => CHUNK_BYTES.min(2 * self.appetite_bytes),
+        };
+        Ok(Some(count))
     }
 
     /// Requests the pages of the window from `at` on that were not requested yet, never beyond
@@ -385,28 +379,4 @@ fn cached(file: RawFd, range: &Range<u64>) -> Option<bool> {
     let result =
         unsafe { libc::syscall(SYS_CACHESTAT, file, range.as_ptr(), found.as_mut_ptr(), 0) };
     (result == 0).then_some(found[0] >= pages)
-}
-
-fn set_non_blocking(socket: RawFd) -> io::Result<()> {
-    // SAFETY: no memory is involved.
-    match unsafe { libc::fcntl(socket, libc::F_SETFL, libc::O_NONBLOCK) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
-/// One sendfile. `None` when the socket is full.
-fn send_chunk(socket: RawFd, file: RawFd, at: u64, len: usize) -> io::Result<Option<usize>> {
-    let mut offset = at as libc::off_t;
-    // SAFETY: `offset` lives for the call.
-    let sent = unsafe { libc::sendfile(socket, file, &mut offset, len) };
-    if sent >= 0 {
-        return Ok(Some(sent as usize));
-    }
-    let error = io::Error::last_os_error();
-    match error.kind() {
-        io::ErrorKind::WouldBlock => Ok(None),
-        io::ErrorKind::Interrupted => Ok(None),
-        _ => Err(error),
-    }
 }

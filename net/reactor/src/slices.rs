@@ -17,8 +17,10 @@ use crate::signal::{Signal, yield_now};
 
 /// A slice ends with the step that passes this time.
 pub(crate) const SLICE_NS: u64 = 250_000;
-/// The most that a core receives or sends in one slice.
-const SLICE_BYTES: usize = 128 << 10;
+/// The most that a core copies from or into a socket in one slice.
+pub(crate) const SLICE_BYTES: usize = 256 << 10;
+/// A smaller transfer needs no slice of its own.
+const BULK_BYTES_MIN: usize = (64 << 10) + 1;
 const STREAK_FRAMES_MAX: usize = 32;
 
 /// The frames of one connection that are stepped in a row, before other tasks run.
@@ -120,7 +122,7 @@ pub(crate) fn transfer_bytes_max<S: Service>(core: &Core<S>, class: ConnectionCl
 /// Whether so many bytes are transferred in slices. Many connections would otherwise copy megabytes in
 /// one turn.
 pub(crate) fn is_bulk<S: Service>(core: &Core<S>, class: ConnectionClass, bytes: usize) -> bool {
-    bytes > transfer_bytes_max(core, class) / 2
+    bytes >= BULK_BYTES_MIN && transfer_bytes_max(core, class) == SLICE_BYTES
 }
 
 /// [`wait`] for one call on a socket. It takes a whole slice, because the kernel may do its work later.

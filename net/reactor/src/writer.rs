@@ -1,5 +1,5 @@
-//! Sends what is queued on a connection: memory pieces gathered into one system call, files by
-//! sendfile.
+//! Sends what is queued on a connection: memory pieces gathered into one system call, large pieces of the
+//! cache by `splice`, and ranges of files by `send_file`.
 //!
 //! A turn with little else to do sends at once ([`flush`]). Otherwise small responses go through the ring,
 //! behind the turn's disk writes and in the same system call. Those, what does not fit the socket, and
@@ -18,9 +18,12 @@ use monoio::net::TcpStream;
 use crate::connection::Connection;
 use crate::core_state::Core;
 use crate::driver::is_epoll;
+use crate::file_io::checked;
 use crate::file_table::Usage;
 use crate::send_file::{self, Socket};
 use crate::signal::Signal;
+use crate::slices::SLICE_BYTES;
+use crate::splice::{Sent, or_none_sent};
 use crate::stream::View;
 use crate::{encrypted, opening, readiness, slices};
 
@@ -29,8 +32,8 @@ const PIECES_PER_CALL_MAX: usize = 64;
 
 /// Plaintext that one connection encrypts before the others get their turn.
 const ENCRYPTED_PER_TURN_MAX: usize = 128 * 1024;
-/// Without TLS, a connection that has sent so much makes no further call before the others have run.
-const SENT_PER_TURN_MAX: usize = 256 * 1024;
+/// Splicing so many bytes takes as long as copying one.
+const SPLICED_PER_COPIED: usize = 4;
 
 /// Bytes that are gathered for one send in the ring.
 const RING_BYTES_MAX: usize = 1024;
@@ -63,8 +66,10 @@ impl Company {
 enum Progress {
     /// Nothing is queued any more.
     Empty,
-    /// The socket's buffer is full, or the connection has had its turn.
+    /// The socket's buffer is full.
     Full,
+    /// The connection has had its turn.
+    Paused,
     /// The next piece is a file.
     File,
 }
@@ -90,7 +95,7 @@ pub(crate) fn flush<S: Service>(
                     || core.service(|service| service.needs_turn_after_drain(connection.id));
                 return drained(core, connection, needs_turn);
             }
-            Ok(Progress::Full | Progress::File) => wake_writer(core, connection),
+            Ok(Progress::Full | Progress::Paused | Progress::File) => wake_writer(core, connection),
             Err(error) => return fail(core, connection, &error),
         }
     }
@@ -188,25 +193,42 @@ fn send_memory<S: Service>(
     connection: &Connection<S::Message>,
 ) -> io::Result<Progress> {
     let mut queue = connection.queue.borrow_mut();
+    let mut held_pages = connection.held_pages.borrow_mut();
+    held_pages.release_acknowledged(connection.fd);
+
+    // A replica's records are not committed yet, and it waits for each of them.
+    let splicer = Some(&core.splicer).filter(|_| connection.info.class == ConnectionClass::Client);
+    let is_spliced = |piece: &SendPiece| splicer.is_some_and(|it| it.takes(piece));
     let bytes_max = slices::transfer_bytes_max(core, connection.info.class);
-    let mut sent_bytes = 0;
+    let mut cost_bytes = 0;
     loop {
-        match queue.front() {
+        let front = match queue.front() {
             None => return Ok(Progress::Empty),
             Some(SendPiece::File { .. }) => return Ok(Progress::File),
-            Some(_) => {}
-        }
-        let sent = match connection.tls.borrow_mut().as_mut() {
-            None if sent_bytes >= SENT_PER_TURN_MAX.min(bytes_max) => None,
-            None => send_gathered(connection.fd, &queue, connection.sent.get(), bytes_max)?,
-            Some(_) if sent_bytes >= ENCRYPTED_PER_TURN_MAX => None,
-            Some(session) => send_encrypted(connection, session, &queue)?,
+            Some(front) => front,
         };
-        let Some(count) = sent else {
+        let (fd, skip) = (connection.fd, connection.sent.get());
+        let (sent, bytes_per_cost) = match connection.tls.borrow_mut().as_mut() {
+            Some(_) if cost_bytes >= ENCRYPTED_PER_TURN_MAX => return Ok(Progress::Paused),
+            Some(session) => (send_encrypted(connection, session, &queue)?, 1),
+            // A full pipe holds a little less than its size.
+            None if cost_bytes >= SLICE_BYTES / 8 * 7 => return Ok(Progress::Paused),
+            None if is_spliced(front) => {
+                connection.make_non_blocking()?;
+                let sent = core.splicer.send(fd, &mut held_pages, &queue, skip)?;
+                (sent, SPLICED_PER_COPIED)
+            }
+            None => {
+                let room = bytes_max - cost_bytes;
+                (send_gathered(fd, &queue, skip, room, is_spliced)?, 1)
+            }
+        };
+
+        cost_bytes += sent.bytes / bytes_per_cost;
+        advance(core, connection, &mut queue, sent.bytes);
+        if sent.is_full {
             return Ok(Progress::Full);
-        };
-        sent_bytes += count;
-        advance(core, connection, &mut queue, count);
+        }
     }
 }
 
@@ -215,7 +237,7 @@ fn send_encrypted<M>(
     connection: &Connection<M>,
     session: &mut Session,
     queue: &VecDeque<SendPiece>,
-) -> io::Result<Option<usize>> {
+) -> io::Result<Sent> {
     if connection.encrypted.get() == 0 {
         connection.encrypted.set(encrypted::send_pieces(
             connection.fd,
@@ -224,7 +246,13 @@ fn send_encrypted<M>(
             connection.sent.get(),
         )?);
     }
-    Ok(encrypted::send_output(connection.fd, session)?.then(|| connection.encrypted.take()))
+    let is_full = !encrypted::send_output(connection.fd, session)?;
+    let bytes = if is_full {
+        0
+    } else {
+        connection.encrypted.take()
+    };
+    Ok(Sent { bytes, is_full })
 }
 
 /// Drops `count` sent bytes from the front of the queue.
@@ -274,13 +302,14 @@ async fn send_in_ring<S: Service>(
     Ok(())
 }
 
-/// One sendmsg over the memory pieces at the front. `None` when the socket is full.
+/// One sendmsg over the memory pieces at the front, up to one that `is_spliced`.
 fn send_gathered(
     fd: RawFd,
     queue: &VecDeque<SendPiece>,
     skip: usize,
     bytes_max: usize,
-) -> io::Result<Option<usize>> {
+    is_spliced: impl Fn(&SendPiece) -> bool,
+) -> io::Result<Sent> {
     let empty = libc::iovec {
         iov_base: std::ptr::null_mut(),
         iov_len: 0,
@@ -292,7 +321,7 @@ fn send_gathered(
     for (at, piece) in queue.iter().enumerate() {
         let Some(bytes) = piece
             .bytes()
-            .filter(|_| count < PIECES_PER_CALL_MAX && room > 0)
+            .filter(|_| count < PIECES_PER_CALL_MAX && room > 0 && (at == 0 || !is_spliced(piece)))
         else {
             more = true;
             break;
@@ -313,16 +342,11 @@ fn send_gathered(
     let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL | if more { libc::MSG_MORE } else { 0 };
     // SAFETY: the vectors point at bytes that live in `queue` for the whole call, and the kernel
     // only reads them.
-    let sent = unsafe { libc::sendmsg(fd, &message, flags) };
-    if sent >= 0 {
-        return Ok(Some(sent as usize));
-    }
-    let error = io::Error::last_os_error();
-    match error.kind() {
-        io::ErrorKind::WouldBlock => Ok(None),
-        io::ErrorKind::Interrupted => Ok(Some(0)),
-        _ => Err(error),
-    }
+    let bytes = or_none_sent(checked(unsafe { libc::sendmsg(fd, &message, flags) }))?;
+    Ok(Sent {
+        bytes,
+        is_full: bytes < bytes_max - room,
+    })
 }
 
 /// The writer task: waits for room in the socket, sends files.
@@ -376,7 +400,9 @@ async fn send_all<S: Service>(
         }
         match send_memory(core, connection)? {
             Progress::Empty => return Ok(()),
-            Progress::Full => readiness::writable(stream).await?,
+            // The wait for the next slice lets the others run.
+            Progress::Paused if sends_bulk(core, connection) => {}
+            Progress::Full | Progress::Paused => readiness::writable(stream).await?,
             Progress::File => send_file_chunk(core, connection, stream, sender).await?,
         }
     }
@@ -409,6 +435,7 @@ async fn send_file_chunk<S: Service>(
     if done == 0 {
         sender.begin_range(&range, head);
     }
+    connection.make_non_blocking()?;
     let socket = Socket {
         fd: connection.fd,
         stream,

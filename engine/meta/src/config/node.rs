@@ -347,6 +347,12 @@ impl NodeConfig {
         usize::try_from(self.read_cache_mb).unwrap_or(0) << 20
     }
 
+    /// The part of it that is set aside for sending records without a copy.
+    #[must_use]
+    pub fn splice_bytes(&self) -> usize {
+        (self.read_cache_bytes() / 16).min(128 << 20)
+    }
+
     /// Reads all layers. `environment` are variables with their values, `sets` the `--set` pairs and
     /// the flags translated into pairs.
     ///

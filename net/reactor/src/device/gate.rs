@@ -1,8 +1,11 @@
 //! Where the helper threads of all cores wait for the [`Window`]. A core only uses one atomic number here.
 
+use std::collections::VecDeque;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Condvar, Mutex};
+use std::sync::{Arc, Mutex};
+use std::task::{Wake, Waker};
+use std::thread::{self, Thread};
 
 use highwater_base::disk::WriteClass;
 
@@ -16,12 +19,34 @@ const POISONED: &str = "a panic ends the process";
 #[derive(Debug, Default)]
 pub(crate) struct BulkGate {
     limited_until_ns: AtomicU64,
-    /// Only the first thread of each line waits for the window. So pressing writes get about half of it,
-    /// however many others wait.
-    line: Mutex<()>,
-    pressing_line: Mutex<()>,
-    window: Mutex<Window>,
-    has_room: Condvar,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    window: Window,
+    /// The threads with pressing writes, and those with others. Only the first of each line may use the
+    /// window. So pressing writes get about half of it, however many others wait.
+    lines: [VecDeque<Waker>; 2],
+}
+
+/// Bytes that may be written now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Slice {
+    pub bytes: usize,
+    began_ns: u64,
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+thread_local! {
+    static UNPARK: Waker = Arc::new(Unpark(thread::current())).into();
 }
 
 impl BulkGate {
@@ -36,43 +61,85 @@ impl BulkGate {
         now_ns < self.limited_until_ns.load(Relaxed)
     }
 
-    /// Blocks until some of `wanted` bytes may be written, and calls `write` with their number.
-    pub fn pass<T>(&self, class: WriteClass, wanted: usize, write: impl FnOnce(usize) -> T) -> T {
-        let bytes = self.wait(class, wanted);
+    /// Grants some of `wanted` bytes. After `None` the thread is in line, and has to ask again for this
+    /// class whenever it is woken.
+    pub fn try_begin(&self, class: WriteClass, wanted: usize, thread: &Waker) -> Option<Slice> {
+        let State { window, lines } = &mut *self.state.lock().expect(POISONED);
+        let line = &mut lines[usize::from(class != WriteClass::Pressing)];
+        let is_own = |it: &Waker| it.data() == thread.data();
 
-        let began_ns = monotonic_ns();
-        let result = write(bytes);
-        let took_ns = monotonic_ns() - began_ns;
-
-        self.window.lock().expect(POISONED).end(bytes, took_ns);
-        self.has_room.notify_all();
-        result
+        if line.front().is_none_or(is_own)
+            && let Some(bytes) = window.begin(wanted)
+        {
+            line.pop_front();
+            line.front().inspect(|next| next.wake_by_ref());
+            let began_ns = monotonic_ns();
+            return Some(Slice { bytes, began_ns });
+        }
+        if !line.iter().any(is_own) {
+            line.push_back(thread.clone());
+        }
+        None
     }
 
-    fn wait(&self, class: WriteClass, wanted: usize) -> usize {
-        let line = match class {
-            WriteClass::Pressing => &self.pressing_line,
-            _ => &self.line,
-        };
-        let _first = line.lock().expect(POISONED);
-        let mut window = self.window.lock().expect(POISONED);
-        loop {
-            if let Some(bytes) = window.begin(wanted) {
-                return bytes;
+    /// The write of a slice has ended.
+    pub fn end(&self, slice: Slice) {
+        let took_ns = monotonic_ns() - slice.began_ns;
+        let State { window, lines } = &mut *self.state.lock().expect(POISONED);
+        window.end(slice.bytes, took_ns);
+        lines
+            .iter()
+            .filter_map(VecDeque::front)
+            .for_each(Waker::wake_by_ref);
+    }
+
+    /// Blocks until some of `wanted` bytes may be written, and calls `write` with their number.
+    pub fn pass<T>(&self, class: WriteClass, wanted: usize, write: impl FnOnce(usize) -> T) -> T {
+        let slice = loop {
+            match UNPARK.with(|thread| self.try_begin(class, wanted, thread)) {
+                Some(slice) => break slice,
+                None => thread::park(),
             }
-            window = self.has_room.wait(window).expect(POISONED);
-        }
+        };
+        let result = write(slice.bytes);
+        self.end(slice);
+        result
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use WriteClass::{Bulk, Pressing};
+
     use super::*;
 
+    #[derive(Default)]
+    struct Wakes(AtomicU64);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Relaxed);
+        }
+    }
+
     #[test]
-    fn a_pressing_write_does_not_wait_in_the_line_of_the_others() {
+    fn threads_take_turns_and_a_pressing_write_has_a_line_of_its_own() {
         let gate = BulkGate::default();
-        let _others = gate.line.lock().expect(POISONED);
-        assert_eq!(gate.pass(WriteClass::Pressing, 4096, |bytes| bytes), 4096);
+        let wakes: [Arc<Wakes>; 3] = Default::default();
+        let [first, second, third] = wakes.clone().map(Waker::from);
+        let woken = || wakes.each_ref().map(|it| it.0.swap(0, Relaxed));
+
+        // The first slices of a window run alone.
+        let slice = gate.try_begin(Bulk, 4096, &first).expect("it is idle");
+        assert!(gate.try_begin(Bulk, 4096, &second).is_none());
+        assert!(gate.try_begin(Bulk, 4096, &first).is_none());
+        gate.end(slice);
+        assert_eq!(woken(), [0, 1, 0]);
+        assert!(gate.try_begin(Bulk, 4096, &first).is_none());
+
+        let slice = gate.try_begin(Pressing, 4096, &third);
+        gate.end(slice.expect("its line is empty"));
+        assert!(gate.try_begin(Bulk, 4096, &second).is_some());
+        assert_eq!(woken(), [1, 1, 0]);
     }
 }

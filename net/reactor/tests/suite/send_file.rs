@@ -3,10 +3,8 @@
 
 use std::fs;
 use std::io::Read;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::time::Duration;
 
 use crate::support::disk::attach;
 use crate::support::{Client, Node, Script, answer, heard, pattern, request_disk};
@@ -219,12 +217,11 @@ fn a_missing_file_ends_the_connection_with_a_reason() {
 }
 
 /// Flips a bit of the file, in the page cache and on the device.
-fn corrupt(node: &Node, content: &[u8], position: usize) -> fs::File {
+fn corrupt(node: &Node, content: &[u8], position: usize) {
     let path = node.directory.join("some.file");
     let file = fs::File::options().write(true).open(path).expect("opens");
     file.write_all_at(&[content[position] ^ 1], position as u64)
         .expect("written");
-    file
 }
 
 /// Reads `wanted` until the connection is closed for the corrupt `batch`; returns how many bytes arrived.
@@ -262,37 +259,23 @@ fn no_byte_of_a_corrupt_batch_is_sent_though_it_passed_before() {
     }
 }
 
-fn check_stalled_client_gets_no_corrupt_byte(while_stalled: impl FnOnce(&Node, &[u8])) {
-    let (node, content, reasons) = node();
-    let file = fs::File::open(node.directory.join("some.file")).expect("opens");
-    file.sync_all().expect("synced");
-    let mut client = node.client(0);
-    client.send(b"attach send");
-    // One byte of the last batch arrives, so all of that batch has passed.
-    client.receive_raw(&mut vec![0; 4 + BATCHES[4] - RANGE.start + 1]);
-    while_stalled(&node, &content);
-    check_cut_off(&client, &content[BATCHES[4] + 1..RANGE.end], &reasons, 4);
-    node.stop();
-}
-
+/// As after an eviction, when the device has other bytes for the next read.
 #[test]
-fn verified_pages_that_are_evicted_are_verified_again() {
-    check_stalled_client_gets_no_corrupt_byte(|node, content| {
-        let file = corrupt(node, content, RANGE.end - 1);
-        file.sync_data().expect("synced");
-        // SAFETY: no memory is involved.
-        unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
-    });
-}
+fn a_batch_that_changes_after_it_has_passed_is_never_completed() {
+    for position in [RANGE.end - 1, RANGE.end - (2 << 20)] {
+        let (node, content, reasons) = node();
+        let mut client = node.client(0);
+        client.send(b"attach send");
+        // One byte of the last batch arrives, so all of that batch has passed.
+        client.receive_raw(&mut vec![0; 4 + BATCHES[4] - RANGE.start + 1]);
+        corrupt(&node, &content, position);
 
-/// The corrupt page is in the page cache, as after an eviction and a read by another process.
-#[test]
-#[allow(clippy::disallowed_methods)] // The condition is that time has passed.
-fn verified_pages_that_wait_for_a_slow_client_are_verified_again() {
-    check_stalled_client_gets_no_corrupt_byte(|node, content| {
-        corrupt(node, content, RANGE.end - 1);
-        std::thread::sleep(Duration::from_millis(1100));
-    });
+        let mut rest = content[BATCHES[4] + 1..RANGE.end].to_vec();
+        rest[position - BATCHES[4] - 1] ^= 1;
+        let received = check_cut_off(&client, &rest, &reasons, 4);
+        assert!(received < rest.len());
+        node.stop();
+    }
 }
 
 #[test]

@@ -157,8 +157,8 @@ keys! {
         "Age after which a segment is closed even if it is not full.";
     VERIFY_ON_FETCH: Boolean "verify.on.fetch" = "false", Rule::Boolean,
         sets |it, is_on| it.verify_on_fetch = is_on,
-        "Whether every fetch from a file reads the device, instead of using history that is cached \
-         or sendfile. Slower, but corruption never closes a connection.";
+        "Whether every fetch from a file reads the device, instead of using history that is \
+         cached. Slower, but corruption never closes a connection.";
     MIN_CLEANABLE_DIRTY_RATIO: Double "min.cleanable.dirty.ratio" = "0.5", Rule::Ratio,
         broker "log.cleaner.min.cleanable.ratio",
         "The share of a partition that must be uncompacted before a pass begins.";

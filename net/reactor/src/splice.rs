@@ -1,0 +1,267 @@
+//! Sends large pieces of the cache without a copy: the socket refers to the cache's own pages.
+//!
+//! This is what sendfile does within the kernel, but from memory instead of a file. vmsplice(2) puts the
+//! pages into a pipe, and splice(2) moves them on to the socket. It pays only with huge pages.
+//!
+//! The kernel does not say when it is done with a page, so a spliced buffer is never written again. Its pool
+//! drops it, and the arena provides fresh pages. Until then the socket may be all that keeps a whole huge
+//! page in memory, so [`HeldPages`] counts those against a limit of the node.
+
+use std::cell::OnceCell;
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, IoSlice, PipeReader, PipeWriter};
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::ptr::null_mut;
+use std::time::Duration;
+
+use highwater_base::allowance::Total;
+use highwater_base::buffer::memory::Pages;
+use highwater_base::mutants::mutant;
+use highwater_port::SendPiece;
+use socket2::SockRef;
+
+use crate::arena::{FreshPages, HUGE_PAGE_BYTES};
+use crate::file_io::checked;
+
+/// The size of the pipe, and so the most that one call sends.
+const PIPE_BYTES: usize = 1 << 20;
+/// A smaller piece is cheaper to copy.
+const PIECE_BYTES_MIN: usize = 64 << 10;
+/// Replacing a buffer's pages pays only for a reader that takes at least this fraction of it at once.
+const FIRST_PIECE_SHARES: usize = 8;
+const PIECES_PER_CALL_MAX: usize = PIPE_BYTES / PIECE_BYTES_MIN + 1;
+
+/// The huge pages that a connection's socket may refer to. It travels with the socket between cores.
+#[derive(Debug, Default)]
+pub(crate) struct HeldPages {
+    /// Each page's number, and the value of `spliced_bytes` at which its last byte is sent. Oldest first.
+    pages: VecDeque<(usize, u64)>,
+    spliced_bytes: u64,
+    /// The node's count, from the first splice on.
+    total: Option<Total>,
+}
+
+impl HeldPages {
+    /// Forgets the pages whose bytes the other end has acknowledged.
+    #[inline]
+    pub fn release_acknowledged(&mut self, socket: RawFd) {
+        if self.pages.is_empty() {
+            return;
+        }
+        let mut unacknowledged: libc::c_int = 0;
+        // SAFETY: the kernel writes one integer, which lives for the call.
+        if unsafe { libc::ioctl(socket, libc::TIOCOUTQ, &raw mut unacknowledged) } != 0 {
+            return;
+        }
+
+        // Copied bytes count as spliced ones here, which can only keep a page for longer.
+        let acknowledged = self.spliced_bytes.saturating_sub(unacknowledged as u64);
+        self.release(self.pages.partition_point(|it| it.1 <= acknowledged));
+    }
+
+    /// The socket is about to be closed. If it still has pages, it is reset, because the kernel would keep
+    /// them for a client that does not read.
+    pub fn release_at_close(&mut self, socket: RawFd) {
+        self.release_acknowledged(socket);
+        if !self.pages.is_empty() {
+            // SAFETY: the caller has not closed it yet.
+            let socket = unsafe { BorrowedFd::borrow_raw(socket) };
+            // It fails only for a socket that has ended, and so has no pages.
+            let _ = SockRef::from(&socket).set_linger(Some(Duration::ZERO));
+        }
+        self.release(self.pages.len());
+    }
+
+    fn release(&mut self, count: usize) {
+        self.pages.drain(..count);
+        if let Some(total) = self.total.as_ref().filter(|_| count > 0) {
+            total.subtract(count);
+        }
+    }
+
+    /// The socket has taken these bytes.
+    fn add(&mut self, bytes: &[u8], total: &Total) {
+        self.spliced_bytes += bytes.len() as u64;
+        let first = bytes.as_ptr().addr();
+        for page in first / HUGE_PAGE_BYTES..=(first + bytes.len() - 1) / HUGE_PAGE_BYTES {
+            if self.pages.pop_back_if(|last| last.0 == page).is_none() {
+                total.add(1);
+            }
+            self.pages.push_back((page, self.spliced_bytes));
+        }
+    }
+}
+
+impl Drop for HeldPages {
+    fn drop(&mut self) {
+        self.release(self.pages.len());
+    }
+}
+
+/// It is empty between two sends.
+struct Pipe {
+    reader: PipeReader,
+    writer: PipeWriter,
+    /// Takes what a socket has no room for.
+    null: File,
+}
+
+impl Pipe {
+    fn open() -> io::Result<Pipe> {
+        let (reader, writer) = io::pipe()?;
+        // SAFETY: no memory is involved.
+        checked(
+            unsafe { libc::fcntl(writer.as_raw_fd(), libc::F_SETPIPE_SZ, PIPE_BYTES) } as isize,
+        )?;
+        let null = File::options().write(true).open("/dev/null")?;
+        let pipe = Pipe {
+            reader,
+            writer,
+            null,
+        };
+
+        // A sandbox may forbid either call.
+        let count = pipe.fill(&[IoSlice::new(b"probe")])?;
+        pipe.move_to(pipe.null.as_raw_fd(), count, 0)?;
+        Ok(pipe)
+    }
+
+    /// Returns how many bytes have fitted.
+    fn fill(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let (pipe, vectors) = (self.writer.as_raw_fd(), parts.as_ptr().cast());
+        // SAFETY: an `IoSlice` has the layout of an `iovec`. The kernel takes references of its own to the
+        // pages, and only reads them.
+        checked(unsafe { libc::vmsplice(pipe, vectors, parts.len(), libc::SPLICE_F_NONBLOCK) })
+    }
+
+    fn move_to(&self, target: RawFd, len: usize, flags: libc::c_uint) -> io::Result<usize> {
+        let (pipe, flags) = (self.reader.as_raw_fd(), flags | libc::SPLICE_F_NONBLOCK);
+        // SAFETY: no memory is involved.
+        checked(unsafe { libc::splice(pipe, null_mut(), target, null_mut(), len, flags) })
+    }
+
+    /// Bytes that stayed in the pipe would go to the next connection.
+    fn discard(&self, mut len: usize) {
+        while len > 0 && !mutant("R61") {
+            let discarded = self.move_to(self.null.as_raw_fd(), len, 0);
+            len -= discarded.expect("/dev/null takes all that a pipe has");
+        }
+    }
+}
+
+/// What a socket has done with the bytes of one call.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sent {
+    pub bytes: usize,
+    /// It has not taken all of them.
+    pub is_full: bool,
+}
+
+/// A core's means to splice.
+pub(crate) struct Splicer {
+    /// Made at the first use, because the kernel limits the size of all pipes of a user.
+    pipe: OnceCell<Option<Pipe>>,
+    fresh_pages: FreshPages,
+    /// The [`HeldPages`] of all connections of the node, and their limit.
+    held: Total,
+    held_max: usize,
+}
+
+impl Splicer {
+    pub fn new(fresh_pages: FreshPages, held: Total, held_bytes_max: usize) -> Splicer {
+        Splicer {
+            pipe: OnceCell::new(),
+            fresh_pages,
+            held,
+            held_max: held_bytes_max / HUGE_PAGE_BYTES,
+        }
+    }
+
+    /// Whether a piece is to be spliced instead of copied.
+    #[inline]
+    pub fn takes(&self, piece: &SendPiece) -> bool {
+        piece.len() >= PIECE_BYTES_MIN && self.takes_large(piece)
+    }
+
+    fn takes_large(&self, piece: &SendPiece) -> bool {
+        let pays = match piece.pages() {
+            Pages::Reused => false,
+            Pages::Spliced => true,
+            Pages::Replaceable { bytes } => {
+                piece.len() * FIRST_PIECE_SHARES >= bytes && self.fresh_pages.are_ready()
+            }
+        };
+        pays && self.held.get() < self.held_max && self.pipe.get_or_init(open_pipe).is_some()
+    }
+
+    /// Sends from the front of a queue, of whose first piece `skip` bytes are sent. [`Splicer::takes`] has
+    /// accepted that piece, and the socket is non-blocking.
+    pub fn send(
+        &self,
+        socket: RawFd,
+        held: &mut HeldPages,
+        queue: &VecDeque<SendPiece>,
+        mut skip: usize,
+    ) -> io::Result<Sent> {
+        let pipe = self.pipe.get().and_then(Option::as_ref);
+        let pipe = pipe.expect("a piece was accepted");
+
+        let mut parts = [IoSlice::new(&[]); PIECES_PER_CALL_MAX];
+        let (mut count, mut offered) = (0, 0);
+        for piece in queue {
+            if count > 0 && (offered >= PIPE_BYTES || !self.takes(piece)) {
+                break;
+            }
+            piece.mark_spliced();
+            let bytes = piece.bytes().expect("it has pages");
+            parts[count] = IoSlice::new(&bytes[std::mem::take(&mut skip)..]);
+            offered += parts[count].len();
+            count += 1;
+        }
+
+        let filled = pipe.fill(&parts[..count])?;
+        let has_more = filled < offered || count < queue.len();
+        let moved = pipe.move_to(
+            socket,
+            filled,
+            if has_more { libc::SPLICE_F_MORE } else { 0 },
+        );
+        pipe.discard(filled - moved.as_ref().unwrap_or(&0));
+        let bytes = or_none_sent(moved)?;
+
+        held.total.get_or_insert_with(|| self.held.clone());
+        let mut rest = bytes;
+        for part in &parts[..count] {
+            let taken = &part[..part.len().min(rest)];
+            if !taken.is_empty() {
+                held.add(taken, &self.held);
+            }
+            rest -= taken.len();
+        }
+        Ok(Sent {
+            bytes,
+            is_full: bytes < filled,
+        })
+    }
+}
+
+/// A socket without room has taken no bytes.
+pub(crate) fn or_none_sent(sent: io::Result<usize>) -> io::Result<usize> {
+    use io::ErrorKind::{Interrupted, WouldBlock};
+    match sent {
+        Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => Ok(0),
+        sent => sent,
+    }
+}
+
+fn open_pipe() -> Option<Pipe> {
+    let warn = |error: &io::Error| {
+        tracing::warn!(%error, "this core copies large fetches, because it cannot splice them; allow \
+            vmsplice and splice, and 256 pages for each core in fs.pipe-user-pages-soft");
+    };
+    Pipe::open().inspect_err(warn).ok()
+}
+
+#[cfg(test)]
+mod tests;
