@@ -23,6 +23,8 @@ pub enum Barrier {
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
     pub core: CoreId,
+    /// How many cores the node has.
+    pub cores: usize,
     /// The memory that the buffers can count on: append windows, recent records and reads.
     pub tail_cache_bytes: usize,
     /// They take so much more for recent records and history, as far as `spare_memory` allows.
@@ -73,6 +75,7 @@ impl Default for StoreConfig {
     fn default() -> StoreConfig {
         StoreConfig {
             core: CoreId(0),
+            cores: 1,
             tail_cache_bytes: 64 << 20,
             read_cache_bytes: 0,
             spare_memory: SpareMemory::default(),

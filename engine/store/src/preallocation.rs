@@ -13,6 +13,14 @@ use crate::store::Store;
 
 /// One segment reserves at most this fraction of the free space.
 const FREE_SHARES: u64 = 16;
+/// A young log's next segment is to last so long, because each roll costs several syncs.
+const LASTS_MS: u64 = 60_000;
+/// A short burst looks like a high rate, so such a segment has at most so many times what its log holds.
+const RATE_TO_DATA_MAX: u64 = 64;
+/// Larger segments last long enough if they only double.
+const RATE_BYTES_MAX: u64 = 64 << 20;
+/// If all logs of the node had such a segment, they would take this fraction of the free space.
+const RATE_FREE_SHARES: u64 = 16;
 /// Little is free below this fraction of the volume, and below so many bytes.
 const LOW_SHARES: u64 = 10;
 const LOW_BYTES_MAX: u64 = 2 << 30;
@@ -44,6 +52,25 @@ impl Store {
     pub(crate) fn reservable_bytes(&self) -> u64 {
         let space = self.config.volume.read().filter(|it| it.total_bytes > 0);
         space.map_or(u64::MAX, |it| KEPT_BYTES.max(it.usable_bytes / FREE_SHARES))
+    }
+
+    /// What a log that holds `held` bytes may reserve for the rate of its last segment.
+    pub(crate) fn bytes_for_rate(&self, log: LogId, held: u64) -> u64 {
+        let (Some(last), Some(space)) = (self.logs[log].segments.last(), self.config.volume.read())
+        else {
+            return 0;
+        };
+        // A single append has no rate, and neither has a segment that was only recovered.
+        let Ok(took_ms @ 1..) = u64::try_from(last.last_append_ms.saturating_sub(last.opened_ms))
+        else {
+            return 0;
+        };
+
+        let logs = (self.logs.id_count() * self.config.cores) as u64;
+        (last.data_bytes() * LASTS_MS / took_ms)
+            .min(held.saturating_mul(RATE_TO_DATA_MAX))
+            .min(RATE_BYTES_MAX)
+            .min(space.usable_bytes / RATE_FREE_SHARES / logs)
     }
 
     /// Whether the volume was nearly full when the host last measured it.

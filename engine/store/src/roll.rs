@@ -76,6 +76,8 @@ impl Store {
             ),
             false => wanted,
         };
+        let wanted = wanted.max(self.bytes_for_rate(log, held));
+
         // What a nearly full disk still has room for is found by trying smaller files.
         let fitting = state
             .room

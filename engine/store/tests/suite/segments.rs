@@ -3,7 +3,8 @@
 use highwater_base::Offset;
 use highwater_base::disk::DiskOperation;
 use highwater_base::prng::Prng;
-use highwater_store::{LogConfig, LogId};
+use highwater_base::volume::VolumeSpace;
+use highwater_store::{LogConfig, LogId, StoreConfig};
 
 use crate::support::disk::Keep;
 use crate::support::{Batch, World, spec, test_config};
@@ -90,4 +91,37 @@ fn large_batches_skip_the_small_segments_within_the_allowance() {
     assert_eq!(segments(256 << 20, 50_000), 1);
     assert_eq!(segments(256 << 20, 10_000), 3);
     assert!(segments(0, 50_000) > 3);
+}
+
+/// The sizes of a log's segments after a minute with a batch of 10 kB at this interval.
+fn sizes_after_a_minute(interval_ms: u64, free_bytes: u64) -> Vec<u64> {
+    let config = StoreConfig {
+        preallocation_bytes: 2 << 20,
+        first_segment_bytes: 128 << 10,
+        ..test_config()
+    };
+    config.volume.write(VolumeSpace {
+        total_bytes: free_bytes,
+        usable_bytes: free_bytes,
+    });
+    let mut world = World::new(config);
+    let log = world.create(spec(0, LogConfig::default()));
+    for _ in 0..60_000 / interval_ms {
+        world.append(log, &Batch::of(1, 10_000)).expect("room");
+        world.settle();
+        world.pass_ms(interval_ms);
+    }
+    world.store.segments(log).map(|it| it.size_bytes).collect()
+}
+
+#[test]
+fn a_young_log_sizes_its_segments_for_its_rate_and_the_free_space() {
+    let fast = sizes_after_a_minute(20, 100 << 30);
+    assert!(fast.len() <= 4, "more than three rolls: {fast:?}");
+
+    let slow = sizes_after_a_minute(2000, 100 << 30);
+    assert!(slow.iter().all(|it| *it <= 1 << 20), "{slow:?}");
+
+    let cramped = sizes_after_a_minute(20, 64 << 20);
+    assert!(cramped.iter().all(|it| *it <= 4 << 20), "{cramped:?}");
 }

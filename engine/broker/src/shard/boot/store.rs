@@ -33,10 +33,11 @@ impl BootFacts<'_> {
             .limits(config, self.identity.cores);
         StoreConfig {
             core,
+            cores: self.identity.cores,
             producer_bytes: limits.producer_bytes,
             aborted_bytes: limits.aborted_bytes,
             tail_cache_bytes: config.tail_cache_mb << 20,
-            read_cache_bytes: config.read_cache_bytes(),
+            read_cache_bytes: config.read_cache_bytes() - config.splice_bytes(),
             spare_memory: self.identity.store_totals.spare_memory.clone(),
             barrier: self.barrier,
             journal_barrier: self.journal_barrier,
