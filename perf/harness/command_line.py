@@ -10,12 +10,14 @@ from kit.binary import existing, target_dir
 from . import (
     bucket_links, builds, client, cluster_command, compaction, console, consume, cutover, durable,
     fairness, footprint, generator, isolation, kerberos, many_partitions, mirrors, omission, pace,
-    page_commands, pipes, polling, queues, report, security, stock_producer, tiering, transactions,
+    page_commands, pipes, polling, queues, readers, report, security, stock_producer, tiering,
+    transactions,
 )
 from .bench import Bench
 from .machine import CannotMeasure, Noise, build, check_cores, check_descriptors, say
 
 SUITES = {
+    "readers": (readers, "consumers that catch up or follow a topic, beside Apache Kafka"),
     "compaction": (compaction, "passes of log compaction, beside Apache Kafka"),
     "cutover": (cutover, "what a mirror costs at scale, beside another build"),
     "mirrors": (mirrors, "a mirror of Apache Kafka, beside MirrorMaker 2"),

@@ -288,6 +288,17 @@ def tail_fetch(rig: Rig, shards: int, tls: bool = False) -> Counts:
         return rig.count(broker, lambda: read_all(connection, 4, 256))
 
 
+def fetch_beside_small_records(rig: Rig, read_cache_mb: int) -> Counts:
+    """The shard then sends in slices. Only with a read cache it needs no copy."""
+    with rig.connected(1, 4, sets=(f"read_cache_mb={read_cache_mb}",)) as (broker, connection):
+        producer(connection, 124, partitions=4, in_flight=5)(256)
+        kafka.create_topic(connection, "small")
+        for _ in range(3):
+            assert kafka.produce(connection, "small", record_batch())[0] == 0
+        read_all(connection, 4, 256)
+        return rig.count(broker, lambda: read_all(connection, 4, 256))
+
+
 def file_fetch(rig: Rig) -> list[Counts]:
     """The first read after a restart, then a later one."""
     with rig.connected(1, 1) as (broker, connection):

@@ -83,6 +83,7 @@ def fetch(_bench: Bench, rig: Rig) -> Rows:
     yield "1 MiB from the tail cache", cost_paths.tail_fetch(rig, 1)
     yield "1 MiB from the tail cache, 4 shards", cost_paths.tail_fetch(rig, 4)
     yield "1 MiB from the tail cache, TLS", cost_paths.tail_fetch(rig, 1, tls=True)
+    yield "1 MiB beside small records", cost_paths.fetch_beside_small_records(rig, 1024)
     first, later = cost_paths.file_fetch(rig)
     yield "1 MiB from a file, first read", first
     yield "1 MiB from a file, later reads", later

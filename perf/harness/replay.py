@@ -22,7 +22,7 @@ from .recordings import PARTITIONS, TOPIC, Replay, record
 from .report import judged, number, spread
 from .stock_producer import DELETES_AT_ONCE
 from .volumes import Volume
-from .windows import Sample, alternate, on_highwater, replayed, timed
+from .windows import Sample, alternate, on_highwater, replayed, small_records, timed
 
 HELP = """\
 Replays recorded requests of the Java client and librdkafka from memory, so that the broker limits
@@ -35,6 +35,8 @@ examples:
 """
 ROUNDS, VOLUMES = 3, volumes.NAMES
 PEERS = ("kafka", "nats")
+# The least throughput over that of Kafka without syncing.
+OVER_KAFKA = {"java": 2, "java-128k": 2, "java-lz4": 1.6, "java-zstd": 1.6, "librdkafka": 2.5}
 GENERATOR = "generator alone"
 WARM_UP_S_MAX = 75
 # The share of the baseline's throughput that a new build has to keep.
@@ -67,7 +69,8 @@ class Kafka:
             self.bench.open_topic(self.server, TOPIC, PARTITIONS)
             if messages.errors(created) or len(list(logs.glob(f"{TOPIC}-*"))) != PARTITIONS:
                 raise CannotMeasure(f"Kafka has not created the topic in {logs}: {created}")
-            sample = replayed(self.bench, [volume], recording, self.server.address)
+            with small_records(self.bench, self.server):
+                sample = replayed(self.bench, [volume], recording, self.server.address)
             delete_topic(connection, TOPIC)
         waiting.until(lambda: not any(logs.glob(f"{TOPIC}-*")), "Kafka deletes the topic")
         self.server.process.send_signal(signal.SIGSTOP)
@@ -166,9 +169,10 @@ def targets_table(results: dict[str, dict[str, Rounds]]) -> str:
         rate = median([ours.mb_per_s / theirs.mb_per_s for ours, theirs in pairs])
         cpu = median([theirs.cpu_s_per_gb / ours.cpu_s_per_gb for ours, theirs in pairs])
         target = 1.1 if client.endswith(("lz4", "zstd")) else 2
-        rows.append([volume, client, judged(rate, rate >= 1.3), judged(cpu, cpu >= target)])
-    return pages.table(["over Kafka, not synced", "client", "throughput; target ≥ 1.3",
-                        "bytes per CPU second; ≥ 2, compressed ≥ 1.1"], rows)
+        rows.append([volume, client, judged(rate, rate >= OVER_KAFKA[client]),
+                     f"≥ {OVER_KAFKA[client]}", judged(cpu, cpu >= target), f"≥ {target}"])
+    return pages.table(["over Kafka, not synced", "client", "throughput", "target",
+                        "bytes per CPU second", "target"], rows)
 
 
 def baseline_table(results: dict[str, dict[str, Rounds]]) -> str:

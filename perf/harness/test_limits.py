@@ -143,6 +143,9 @@ def test_system_calls(rig: Rig) -> None:
     for name, counts in zip(("first", "later"), counted(cost_paths.file_fetch, rig),
                             strict=True):
         at_most(f"1 MiB from a file, {name} read", counts, system_calls=15)
+    for read_cache_mb in (0, 1024):
+        at_most(f"1 MiB beside small records, read_cache_mb={read_cache_mb}",
+                cost_paths.fetch_beside_small_records(rig, read_cache_mb), system_calls=12)
     at_most("64 connections", counted(cost_paths.simultaneous_produces, rig, 30),
             system_calls=0.2)
     for shards in (1, 8, 64):

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -9,7 +10,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-from kit import machine
+from kit import kafka, machine
+from kit.connection import Connection
+from kit.records import record_batch
 
 from .bench import Bench
 from .machine import CannotMeasure, say
@@ -19,6 +22,7 @@ from .volumes import MIB, Volume
 
 Side = TypeVar("Side")
 Result = TypeVar("Result")
+SMALL_TOPIC = "small"
 
 
 @dataclass(frozen=True)
@@ -67,6 +71,27 @@ def timed(volumes: Sequence[Volume], generate: Callable[[], dict[str, Any]]) -> 
     return Sample(figures, time.monotonic() - ended, machine_cpu_s() - cpu_s)
 
 
+@contextlib.contextmanager
+def small_records(bench: Bench, server: Any) -> Iterator[None]:
+    """One small record a second, as on any real broker. Highwater then protects their latency."""
+    bench.open_topic(server, SMALL_TOPIC)
+    has_ended = threading.Event()
+
+    def produce() -> None:
+        with Connection.to(server.address) as connection:
+            while not has_ended.wait(1):
+                if error := kafka.produce(connection, SMALL_TOPIC, record_batch([b"tick"]))[0]:
+                    raise CannotMeasure(f"a small record has failed with error {error}")
+
+    with ThreadPoolExecutor(1) as pool:
+        producing = pool.submit(produce)
+        try:
+            yield
+        finally:
+            has_ended.set()
+        producing.result()
+
+
 def replayed(bench: Bench, volumes: Sequence[Volume], recording: Path, address: str) -> Sample:
     """A warm-up and a window on a broker that has the topic."""
     Replay.to_broker(bench, recording, address).run(bench.seconds, bench.fill_bytes // 3)
@@ -93,7 +118,7 @@ def highwater(bench: Bench, volume: Volume, shards: int = 1) -> Iterator[Broker]
 
 
 def on_highwater(bench: Bench, volume: Volume, recording: Path, shards: int = 1) -> Sample:
-    with highwater(bench, volume, shards) as broker:
+    with highwater(bench, volume, shards) as broker, small_records(bench, broker):
         return replayed(bench, [volume], recording, broker.address)
 
 

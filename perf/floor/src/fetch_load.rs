@@ -45,6 +45,12 @@ pub struct FetchLoadArgs {
     /// Connections. The first starts at `start`, the others evenly spread up to the end.
     #[arg(long, default_value_t = 1)]
     connections: u32,
+    /// All connections start at `start`.
+    #[arg(long)]
+    together: bool,
+    /// Wait for new records at the end, instead of starting over (kafka only).
+    #[arg(long, requires = "seconds")]
+    follow: bool,
     /// Start over at the end for this many seconds; absent = read once to the end.
     #[arg(long)]
     seconds: Option<f64>,
@@ -62,6 +68,7 @@ pub struct FetchLoadArgs {
 /// What one piece brought.
 struct Piece {
     bytes: usize,
+    records: u64,
     /// Where to go on; `None` at the end.
     next: Option<u64>,
 }
@@ -119,6 +126,7 @@ impl Receiver {
 struct Outcome {
     latencies: Latencies,
     bytes: u64,
+    records: u64,
     measured: Duration,
 }
 
@@ -145,7 +153,11 @@ pub fn run(args: &FetchLoadArgs) -> io::Result<()> {
 }
 
 fn read_in_parallel(args: &FetchLoadArgs) -> io::Result<Outcome> {
-    let end = log_end(args)?;
+    let end = if args.together {
+        args.start
+    } else {
+        log_end(args)?
+    };
     let share = end.saturating_sub(args.start) / u64::from(args.connections);
     std::thread::scope(|scope| {
         let readers: Vec<_> = (0..u64::from(args.connections))
@@ -154,6 +166,7 @@ fn read_in_parallel(args: &FetchLoadArgs) -> io::Result<Outcome> {
         let mut all = Outcome {
             latencies: Latencies::new()?,
             bytes: 0,
+            records: 0,
             measured: Duration::ZERO,
         };
         for reader in readers {
@@ -162,6 +175,7 @@ fn read_in_parallel(args: &FetchLoadArgs) -> io::Result<Outcome> {
                 .map_err(|_| io::Error::other("a reader has panicked"))??;
             all.latencies.merge(&one.latencies)?;
             all.bytes += one.bytes;
+            all.records += one.records;
             all.measured = all.measured.max(one.measured);
         }
         Ok(all)
@@ -195,7 +209,7 @@ fn read(args: &FetchLoadArgs, first: u64) -> io::Result<Outcome> {
     let start = Instant::now();
     let mut measure_from = start + Duration::from_secs_f64(args.warm_up_seconds);
     let mut position = first;
-    let mut bytes = 0u64;
+    let (mut bytes, mut records) = (0u64, 0);
     loop {
         let asked_at = Instant::now();
         let piece = fetch(args, &mut receiver, position)?;
@@ -203,6 +217,7 @@ fn read(args: &FetchLoadArgs, first: u64) -> io::Result<Outcome> {
         if asked_at >= measure_from {
             latencies.record(now - asked_at);
             bytes += piece.bytes as u64;
+            records += piece.records;
         } else {
             // The window starts with the first piece asked for after the warm-up.
             measure_from = measure_from.max(now);
@@ -223,6 +238,7 @@ fn read(args: &FetchLoadArgs, first: u64) -> io::Result<Outcome> {
     Ok(Outcome {
         latencies,
         bytes,
+        records,
         measured: measure_from.elapsed(),
     })
 }
@@ -234,6 +250,7 @@ fn fetch(args: &FetchLoadArgs, receiver: &mut Receiver, position: u64) -> io::Re
             let next = position + frame.len() as u64;
             Ok(Piece {
                 bytes: frame.len(),
+                records: 0,
                 next: (next < args.file_bytes).then_some(next),
             })
         }
@@ -248,10 +265,10 @@ fn fetch(args: &FetchLoadArgs, receiver: &mut Receiver, position: u64) -> io::Re
                     "no complete batch at offset {offset}"
                 )));
             }
-            let next = (next < fetched.high_watermark).then_some(next as u64);
             Ok(Piece {
                 bytes: fetched.record_bytes,
-                next,
+                records: (next - offset) as u64,
+                next: (args.follow || next < fetched.high_watermark).then_some(next as u64),
             })
         }
     }
@@ -263,6 +280,7 @@ fn print(args: &FetchLoadArgs, outcome: &Outcome) {
     object.insert("piece_bytes".to_string(), json!(args.piece_bytes));
     object.insert("connections".to_string(), json!(args.connections));
     object.insert("bytes".to_string(), json!(outcome.bytes));
+    object.insert("records".to_string(), json!(outcome.records));
     object.insert("seconds".to_string(), json!(seconds));
     let rate = outcome.bytes as f64 / 1e9 / seconds;
     object.insert("gb_per_s".to_string(), json!(rate));
