@@ -80,16 +80,24 @@ impl Chunks {
         self.all.get_mut(&key).map(|chunk| &mut chunk.bytes)
     }
 
-    /// Adds a reserved chunk. Returns the buffer of one that it replaces.
+    /// Adds a reserved chunk, unless a longer one has its bytes. Hands `release` the buffers that are not
+    /// needed any more. No chunk lies within another, where it would hide that one's end from `find`.
     pub fn insert(
         &mut self,
         file: FileId,
         mut bytes: TailBuffer,
-        read_ahead: usize,
-        may_be_kept: bool,
-    ) -> Option<Rc<AlignedBuffer>> {
-        let key = (file, bytes.first_offset);
-        let replaced = self.remove(key);
+        (read_ahead, may_be_kept): (usize, bool),
+        mut release: impl FnMut(Rc<AlignedBuffer>),
+    ) {
+        let (key, end) = ((file, bytes.first_offset), bytes.end_offset);
+        if self.find(file, key.1).is_some_and(|it| it.end_offset > end) {
+            return release(bytes.buffer);
+        }
+        while let Some((&covered, chunk)) = self.all.range(key..(file, end)).next()
+            && chunk.bytes.end_offset <= end
+        {
+            release(self.remove(covered).expect("it was just found"));
+        }
 
         let stamp = self.take_stamp();
         bytes.serial = stamp;
@@ -105,7 +113,6 @@ impl Chunks {
             used_at_bytes: self.traffic_bytes,
         };
         self.all.insert(key, chunk);
-        replaced
     }
 
     fn take_stamp(&mut self) -> u64 {
@@ -214,5 +221,10 @@ impl Chunks {
             self.all.keys().all(|key| is_attached(key.0)),
             "a chunk goes with its file"
         );
+        let ends = self
+            .all
+            .iter()
+            .map(|(key, it)| (key.0, it.bytes.end_offset));
+        assert!(ends.is_sorted(), "no chunk hides the end of another");
     }
 }

@@ -40,10 +40,8 @@ impl Store {
         };
 
         let may_be_kept = self.keeps_history(stretch.log);
-        let chunks = &mut self.buffers.chunks;
-        if let Some(replaced) = chunks.insert(stretch.file, bytes, read_ahead, may_be_kept) {
-            self.buffers.release(replaced);
-        }
+        self.buffers
+            .insert_chunk(stretch.file, bytes, (read_ahead, may_be_kept));
     }
 
     /// The chunk that has the batch at `offset`.

@@ -266,9 +266,9 @@ impl Store {
         // A background job passes through a whole log, which would only displace what clients read.
         if result.is_ok() && read.lookup < BACKGROUND_LOOKUP && self.keeps_history(stretch.log) {
             self.keep_chunk(&stretch, read.buffer, 1);
-            self.buffers
-                .chunks
-                .note_read((stretch.file, stretch.from.1));
+            if let Some((key, _)) = self.chunk_with(stretch.log, stretch.from.1) {
+                self.buffers.chunks.note_read(key);
+            }
         } else {
             // It is reused when the event's slice is gone.
             self.buffers.release(read.buffer);
