@@ -14,16 +14,13 @@ const LOOK_EVERY_MS: u64 = 250;
 const STEP_BYTES: usize = 2 << 20;
 const STEP_EVERY_MS: u64 = 1;
 /// The kernel has to provide and zero each new page, which delays small appends. For a minute after one,
-/// the cache therefore grows by only so much between two looks.
+/// the cache therefore grows by only so much between two looks, unless another CPU does that work.
 const GENTLE_GROWTH_BYTES: usize = 1 << 20;
 const GENTLE_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct CacheSize {
     gentle_until_ns: u64,
-    /// The most that the cache has had, within its target. Spliced buffers go back to the kernel when their
-    /// records are deleted, and replacing them is no growth.
-    reached_bytes: usize,
     /// The size that the last look has allowed.
     target_bytes: usize,
     look_at_ns: u64,
@@ -56,9 +53,6 @@ impl Store {
         if is_look_due {
             self.cache_size.target_bytes = self.allowed_cache_bytes();
             self.cache_size.look_at_ns = now.plus_ms(LOOK_EVERY_MS);
-            let size = &mut self.cache_size;
-            let reached = size.reached_bytes.max(self.buffers.bytes_allocated());
-            size.reached_bytes = reached.min(size.target_bytes);
             self.buffers.growth_bytes_max = self.allowed_growth(now);
         }
 
@@ -80,8 +74,8 @@ impl Store {
 
         // An unused allowance adds up only to the largest buffer, so that no burst follows a quiet time.
         let size = self
-            .cache_size
-            .reached_bytes
+            .buffers
+            .bytes_allocated()
             .max(self.config.tail_cache_bytes);
         let raised = self
             .buffers

@@ -12,7 +12,10 @@ const POOL_CLASSES: usize = 16;
 /// Buffers of one core in power-of-two size classes, bounded by `bytes_max` in total.
 ///
 /// A buffer given back while the kernel or a socket still holds it waits in `retired` and is
-/// reused once its last other holder is gone. A spliced buffer is dropped instead.
+/// reused once its last other holder is gone.
+///
+/// A spliced buffer is replaced instead, but only when it is needed. Deleting a large log would otherwise
+/// free all its pages in one turn, and a hypervisor would take them back.
 #[derive(Debug)]
 pub struct BufferPool {
     free: [Vec<Rc<AlignedBuffer>>; POOL_CLASSES],
@@ -54,10 +57,12 @@ impl BufferPool {
         if self.free[class].is_empty() {
             self.reclaim();
         }
-        if let Some(buffer) = self.free[class].pop() {
-            return Some(buffer);
-        }
         let bytes = POOL_CLASS_BYTES_MIN << class;
+        let fresh = || Rc::new(AlignedBuffer::of(Memory::pooled(bytes).replaceable()));
+        if let Some(buffer) = self.free[class].pop() {
+            return Some(if buffer.is_spliced() { fresh() } else { buffer });
+        }
+
         if self.bytes_allocated + bytes > bytes_max {
             self.release_free(self.bytes_allocated + bytes - bytes_max);
         }
@@ -65,8 +70,7 @@ impl BufferPool {
             return None;
         }
         self.bytes_allocated += bytes;
-        let memory = Memory::pooled(bytes).replaceable();
-        Some(Rc::new(AlignedBuffer::of(memory)))
+        Some(fresh())
     }
 
     /// A buffer that exceeds the bound, unless another one does so already.
@@ -81,9 +85,10 @@ impl BufferPool {
     /// Returns a buffer for reuse as soon as nobody else holds it.
     pub fn give_back(&mut self, mut buffer: Rc<AlignedBuffer>) {
         match Rc::get_mut(&mut buffer).filter(|it| !it.is_lent()) {
-            Some(sole) if sole.is_spliced() => self.bytes_allocated -= sole.capacity(),
             Some(sole) => {
-                sole.reset();
+                if !sole.is_spliced() {
+                    sole.reset();
+                }
                 self.free[Self::class_of(buffer.capacity())].push(buffer);
             }
             None => self.retired.push(buffer),
