@@ -15,8 +15,10 @@ use crate::store::Store;
 const FREE_SHARES: u64 = 16;
 /// A young log's next segment is to last so long, because each roll costs several syncs.
 const LASTS_MS: u64 = 60_000;
-/// A short burst looks like a high rate, so such a segment has at most so many times what its log holds.
-const RATE_TO_DATA_MAX: u64 = 64;
+/// A short burst looks like a high rate. So the log has to have filled its first segments, and gets at most
+/// so many times what it holds.
+const RATE_DATA_BYTES_MIN: u64 = 352 << 10;
+const RATE_TO_DATA_MAX: u64 = 128;
 /// Larger segments last long enough if they only double.
 const RATE_BYTES_MAX: u64 = 64 << 20;
 /// If all logs of the node had such a segment, they would take this fraction of the free space.
@@ -65,6 +67,10 @@ impl Store {
         else {
             return 0;
         };
+
+        if held < RATE_DATA_BYTES_MIN {
+            return 0;
+        }
 
         let logs = (self.logs.id_count() * self.config.cores) as u64;
         (last.data_bytes() * LASTS_MS / took_ms)

@@ -93,8 +93,8 @@ fn large_batches_skip_the_small_segments_within_the_allowance() {
     assert!(segments(0, 50_000) > 3);
 }
 
-/// The sizes of a log's segments after a minute with a batch of 10 kB at this interval.
-fn sizes_after_a_minute(interval_ms: u64, free_bytes: u64) -> Vec<u64> {
+/// The sizes of a log's segments after so many batches of 10 kB at this interval.
+fn sizes_after(batches: usize, interval_ms: u64, free_bytes: u64) -> Vec<u64> {
     let config = StoreConfig {
         preallocation_bytes: 2 << 20,
         first_segment_bytes: 128 << 10,
@@ -106,7 +106,7 @@ fn sizes_after_a_minute(interval_ms: u64, free_bytes: u64) -> Vec<u64> {
     });
     let mut world = World::new(config);
     let log = world.create(spec(0, LogConfig::default()));
-    for _ in 0..60_000 / interval_ms {
+    for _ in 0..batches {
         world.append(log, &Batch::of(1, 10_000)).expect("room");
         world.settle();
         world.pass_ms(interval_ms);
@@ -116,12 +116,15 @@ fn sizes_after_a_minute(interval_ms: u64, free_bytes: u64) -> Vec<u64> {
 
 #[test]
 fn a_young_log_sizes_its_segments_for_its_rate_and_the_free_space() {
-    let fast = sizes_after_a_minute(20, 100 << 30);
+    let fast = sizes_after(3000, 20, 100 << 30);
     assert!(fast.len() <= 4, "more than three rolls: {fast:?}");
 
-    let slow = sizes_after_a_minute(2000, 100 << 30);
-    assert!(slow.iter().all(|it| *it <= 1 << 20), "{slow:?}");
+    let slow = sizes_after(100, 2000, 100 << 30);
+    assert!(slow.iter().all(|it| *it <= 2 << 20), "{slow:?}");
 
-    let cramped = sizes_after_a_minute(20, 64 << 20);
+    let burst = sizes_after(30, 1, 100 << 30);
+    assert!(burst.iter().all(|it| *it <= 2 << 20), "{burst:?}");
+
+    let cramped = sizes_after(3000, 20, 64 << 20);
     assert!(cramped.iter().all(|it| *it <= 4 << 20), "{cramped:?}");
 }
