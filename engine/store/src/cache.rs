@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use highwater_base::buffer::POOL_CLASS_BYTES_MIN;
+use highwater_base::buffer::memory::arena_grows_unnoticed;
 use highwater_base::disk::FileId;
 use highwater_base::mutants::mutant;
 use highwater_base::{AlignedBuffer, BufferPool, BufferSlice, Now, Offset};
@@ -22,7 +23,7 @@ use crate::log_queue::LogQueue;
 use crate::logs::Logs;
 use crate::read::Reader;
 use crate::store::Store;
-use crate::tail::WINDOW_BYTES_MAX;
+use crate::tail::{TailBuffer, WINDOW_BYTES_MAX};
 
 /// Consumers borrow memory until half of the cache is borrowed, replicas until three quarters are.
 const BORROWED_QUARTERS_CONSUMERS: usize = 2;
@@ -56,7 +57,7 @@ struct Starvation {
 pub(crate) struct Buffers {
     pool: BufferPool,
     tail_cache_bytes: usize,
-    /// Beyond this size the pool grows only if it has no records to give up.
+    /// Beyond this size the pool grows only if it has no records to give up, or if that delays nobody.
     pub growth_bytes_max: usize,
     pub chunks: Chunks,
     /// One entry per buffer that is no longer an append window, oldest first.
@@ -139,6 +140,12 @@ impl Buffers {
         while let Some(buffer) = self.chunks.pop_of(file) {
             self.release(buffer);
         }
+    }
+
+    /// See [`Chunks::insert`].
+    pub fn insert_chunk(&mut self, file: FileId, bytes: TailBuffer, terms: (usize, bool)) {
+        let release = |buffer| self.borrowed.release(buffer, &mut self.pool);
+        self.chunks.insert(file, bytes, terms, release);
     }
 
     /// See [`Chunks::end_reservations`].
@@ -355,7 +362,10 @@ impl Store {
             buffers.evict_cached(&mut self.logs);
         }
 
-        let size_bytes = buffers.size_bytes();
+        let size_bytes = match arena_grows_unnoticed() {
+            true => buffers.pool.bytes_max(),
+            false => buffers.size_bytes(),
+        };
         let buffer = loop {
             if let Some(buffer) = buffers.pool.take_within(capacity, size_bytes) {
                 break buffer;

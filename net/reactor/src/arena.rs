@@ -9,8 +9,8 @@
 //! The arena only cuts buffers from its current chunk. Pools reuse them, and a buffer that a pool drops
 //! returns its pages to the kernel. So resident memory is what the pools count, one chunk and those ahead.
 //!
-//! A core that splices drops large buffers all the time. It cuts its small ones from a second chunk, or each
-//! of them could keep a huge page in memory.
+//! A core that splices drops large buffers all the time. It cuts its small ones from a second chunk, or
+//! each of them could keep a huge page in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -160,6 +160,8 @@ pub(crate) struct CoreArena {
     /// For buffers below `large_bytes_min`, and for the others.
     remainders: [Option<Remainder>; 2],
     large_bytes_min: usize,
+    /// The helper has a CPU that no shard uses.
+    has_spare_cpu: bool,
     /// Buffers are multiples of this, so that no two share a page.
     unit_bytes: usize,
     requested_bytes: usize,
@@ -191,6 +193,10 @@ impl Arena for CoreArena {
             *remainder = Some(next);
         }
         memory
+    }
+
+    fn grows_unnoticed(&self) -> bool {
+        self.has_spare_cpu && !self.chunks.resident.is_empty()
     }
 }
 
@@ -290,8 +296,10 @@ pub(crate) fn start(config: &ReactorConfig) -> io::Result<Vec<CoreArena>> {
         }
     })?;
 
-    if config.held_page_bytes_max() > 0 {
-        for arena in &mut arenas {
+    for (core, arena) in arenas.iter_mut().enumerate() {
+        let node = config.cpus.numa_node_of(core);
+        arena.has_spare_cpu = config.cpus.spare.iter().any(|it| it.numa_node == node);
+        if config.held_page_bytes_max() > 0 {
             arena.large_bytes_min = SPLICED_BUFFER_BYTES_MIN;
         }
     }
@@ -333,6 +341,7 @@ impl CoreArena {
             helper: Helper(helper),
             remainders: [None, None],
             large_bytes_min: usize::MAX,
+            has_spare_cpu: false,
             unit_bytes: page_bytes.max(POOL_CLASS_BYTES_MIN),
             requested_bytes: 0,
         }
@@ -465,6 +474,22 @@ mod tests {
                 .iter()
                 .all(|[small, large]| page(small) == first && page(large) != first)
         );
+    }
+
+    #[test]
+    fn an_arena_grows_unnoticed_only_from_chunks_that_a_spare_cpu_has_prepared() {
+        let (mut supply, ends) = Supply::new();
+        let mut arena = CoreArena::new(ends, std::thread::current());
+        assert!(arena.take(ARENA_CHUNK_BYTES).is_some());
+        while supply.step() {}
+        assert!(!arena.grows_unnoticed());
+
+        arena.has_spare_cpu = true;
+        for _ in 0..ARENA_CHUNKS_AHEAD {
+            assert!(arena.grows_unnoticed());
+            assert!(arena.take(ARENA_CHUNK_BYTES).is_some());
+        }
+        assert!(!arena.grows_unnoticed());
     }
 
     #[test]

@@ -36,6 +36,11 @@ pub enum Pages {
 pub trait Arena {
     /// Exactly so many bytes, or `None` if they have to come from elsewhere.
     fn take(&mut self, bytes: usize) -> Option<Memory>;
+
+    /// Whether the thread can take more memory now without losing any of its processor's time.
+    fn grows_unnoticed(&self) -> bool {
+        false
+    }
 }
 
 /// Memory that an arena divides into buffers.
@@ -54,6 +59,12 @@ thread_local! {
 /// The pooled buffers of this thread come from `arena` from now on.
 pub fn install_arena(arena: Box<dyn Arena>) {
     ARENA.set(Some(arena));
+}
+
+/// [`Arena::grows_unnoticed`] of this thread's arena, if it has one.
+#[must_use]
+pub fn arena_grows_unnoticed() -> bool {
+    ARENA.with_borrow(|arena| arena.as_ref().is_some_and(|it| it.grows_unnoticed()))
 }
 
 /// Initialised bytes at a fixed address. The buffer that owns them decides who reads and writes which.
