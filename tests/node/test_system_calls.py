@@ -6,13 +6,17 @@ synced by some, from the broker's start to its stop (`sync_calls.py`).
 import collections
 import contextlib
 import re
+import socket
+import struct
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 
 import pytest
 
-from kit import kafka
+from kit import kafka, waiting
+from kit.encoding import string
 from kit.highwater import Highwater
 from kit.on_disk import directory_on_disk
 from kit.records import batches, record_batch
@@ -180,9 +184,13 @@ def test_appends_are_direct_and_leave_the_shard(args, driver):
         check_appends(calls, driver)
 
 
-def test_large_fetches_from_the_cache_are_not_copied(args):
+def require_huge_pages():
     if not HUGE_PAGES.exists() or "[never]" in HUGE_PAGES.read_text():
         pytest.skip("it needs transparent huge pages")
+
+
+def test_large_fetches_from_the_cache_are_not_copied(args):
+    require_huge_pages()
     with (
         directory_on_disk() as data_dir,
         Highwater(args.binary, data_dir, cores=PARTITIONS, sets=["read_cache_mb=512"]) as broker,
@@ -190,6 +198,42 @@ def test_large_fetches_from_the_cache_are_not_copied(args):
         make_and_fill_a_topic(broker)
         # A log's first windows are too small for it.
         assert copied_share(broker) < 0.25
+
+
+def test_idle_consumers_do_not_keep_others_from_splicing(args):
+    require_huge_pages()
+    with (
+        directory_on_disk() as data_dir,
+        Highwater(args.binary, data_dir, cores=1, sets=["read_cache_mb=512"]) as broker,
+        contextlib.ExitStack() as stack,
+    ):
+        make_and_fill_a_topic(broker)
+        for _ in range(30):
+            idle = stack.enter_context(broker.connect())
+            assert kafka.fetch(idle, TOPIC, 0, BATCHES // 2, bytes_max=1 << 20)[0] == 0
+        waiting.until(lambda: copied_share(broker) < 0.25, "their pages are released")
+
+
+def test_a_client_that_half_closes_gets_its_spliced_response(args):
+    require_huge_pages()
+    with (
+        directory_on_disk() as data_dir,
+        Highwater(args.binary, data_dir, cores=1, sets=["read_cache_mb=512"]) as broker,
+        socket.socket() as client,
+    ):
+        make_and_fill_a_topic(broker)
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
+        client.connect(("127.0.0.1", broker.port))
+        limit = struct.pack(">i", 1 << 20)
+        body = (struct.pack(">hhihiii", 1, 4, 1, -1, -1, 0, 1) + limit + struct.pack(">bi", 0, 1)
+                + string(TOPIC) + struct.pack(">iiq", 1, 0, BATCHES // 2) + limit)
+        client.sendall(struct.pack(">i", len(body)) + body)
+        (length,) = struct.unpack(">i", client.recv(4, socket.MSG_WAITALL))
+
+        client.shutdown(socket.SHUT_WR)
+        # The broker has to see the end while most of the response is in its socket.
+        time.sleep(0.5)
+        assert len(client.recv(length, socket.MSG_WAITALL)) == length > 900_000
 
 
 def test_what_system_calls_make_is_synced(args):

@@ -554,7 +554,7 @@ mod tests {
 
         let low = check_descriptors(20_000, 4, 20_000, 65_536);
         assert_eq!(low.verdict, Verdict::Advice, "{low:?}");
-        assert!(low.found.contains("14664 connections"), "{low:?}");
+        assert!(low.found.contains("14652 connections"), "{low:?}");
         assert!(low.found.contains("942 open segment files"), "{low:?}");
         let wanted = DescriptorBudget::of(0, 4, 20_000, 65_536).wanted;
         assert!(low.remedy.contains(&wanted.to_string()), "{low:?}");

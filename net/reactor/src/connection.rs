@@ -44,6 +44,8 @@ pub(crate) struct Connection<M> {
     pub queued_bytes: Cell<usize>,
     pub sent: Cell<usize>,
     pub held_pages: RefCell<HeldPages>,
+    /// The core looks after its `held_pages`.
+    pub is_page_holder: Cell<bool>,
     is_non_blocking: Cell<bool>,
     pub tls: RefCell<Option<Box<Session>>>,
     /// Bytes after `sent` whose ciphertext waits in the session.
@@ -98,6 +100,7 @@ impl<M> Connection<M> {
             queued_bytes: Cell::new(0),
             sent: Cell::new(0),
             held_pages: RefCell::default(),
+            is_page_holder: Cell::new(false),
             is_non_blocking: Cell::new(false),
             tls: RefCell::new(None),
             encrypted: Cell::new(0),

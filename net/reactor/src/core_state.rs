@@ -43,12 +43,22 @@ use crate::splice::Splicer;
 use crate::stalls::Stalls;
 use crate::watchdog::Pulse;
 
-/// What a core shares with other threads.
+/// What all cores of a node share.
+#[derive(Clone)]
 pub(crate) struct Shared {
-    pub open: OpenConnections,
-    pub schedule: Arc<Schedule>,
-    pub held_pages: Total,
-    pub fresh_pages: FreshPages,
+    open: OpenConnections,
+    schedule: Arc<Schedule>,
+    held_pages: Total,
+}
+
+impl Shared {
+    pub fn new(config: &ReactorConfig) -> Shared {
+        Shared {
+            open: OpenConnections::default(),
+            schedule: Arc::new(Schedule::new(config.cold_read_share_percent)),
+            held_pages: Total::default(),
+        }
+    }
 }
 
 /// State of one core.
@@ -105,16 +115,12 @@ impl<S: Service> Core<S> {
         service: ManuallyDrop<S>,
         post: Post<Envelope<S::Message>>,
         (blocking, pools): (BlockingHandle, Pools),
-        shared: Shared,
+        (shared, fresh_pages): (Shared, FreshPages),
         datagrams: Option<UdpSocket>,
     ) -> Core<S> {
         let files = FileTable::new(config.data_dir.clone(), config.open_files_max);
         let classes = Classes::new(&config, shared.open);
-        let splicer = Splicer::new(
-            shared.fresh_pages,
-            shared.held_pages,
-            config.held_page_bytes_max(),
-        );
+        let splicer = Splicer::new(fresh_pages, shared.held_pages, config.held_page_bytes_max());
         let file_turns = FileTurns::new(config.cold_reads_in_flight_max);
         let accounts = Accounts::new(service.accounts());
         let send_budget = SendBudget::new(config.unsent_bytes_max, Arc::clone(&accounts.shared));

@@ -4,9 +4,10 @@
 use crate::config::ReactorConfig;
 use crate::dial::CONNECTS_MAX;
 use crate::places::spare_places;
+use crate::splice::CLOSING_SOCKETS_MAX;
 
-/// Descriptors of a core besides its files: ring, doorbells.
-const PER_CORE: usize = 16;
+/// Descriptors of a core besides its files: rings, doorbells, a pipe, and sockets that are being closed.
+const PER_CORE: usize = 16 + CLOSING_SOCKETS_MAX;
 /// Descriptors for listeners, the disk helper, and whatever else the process opens.
 const RESERVED: usize = 128;
 /// Open files a core cannot do without: each operation under way may need one of its own.

@@ -42,7 +42,7 @@ const HOT_READ_BYTES_MAX: usize = 64 * 1024;
 const ASIDE_SLICE_BYTES: usize = 64 * 1024;
 /// Large reads under way at once on a core.
 const BULK_READS_MAX: usize = 16;
-/// Without a ring each bulk write takes a thread, so the cores divide this many workers for each size among them.
+/// Without a ring each bulk write takes a thread, so the cores divide this many workers for each size.
 const NODE_WRITERS: usize = 512;
 const CORE_WRITERS_MIN: usize = 8;
 

@@ -73,6 +73,7 @@ pub(crate) fn start<S: Service>(
     let connection = Connection::new(id, info, socket, frame_bytes_max, send_bytes_max, account);
     let connection = Rc::new(connection);
     connection.tls.replace(tls);
+    core.splicer.holders.watch(&connection, &held_pages);
     connection.held_pages.replace(held_pages);
     if let Some(pending) = pending_login {
         pending_logins::restrict(&connection, pending);
@@ -188,7 +189,8 @@ async fn run<S: Service>(
     budget.trim(lease, 0);
     budget.with_pool(|pool| pool.put(buffer.into_memory()));
     stop_writer(&connection).await;
-    connection.held_pages.take().release_at_close(connection.fd);
+    let (holders, held_pages) = (&core.splicer.holders, connection.held_pages.take());
+    holders.release_at_close(connection.fd, held_pages).await;
     drop(stream);
 }
 

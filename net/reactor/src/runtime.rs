@@ -1,6 +1,5 @@
 //! Starts one pinned thread per core, waits for signals, stops them.
 
-use highwater_base::allowance::Total;
 use highwater_base::mutants::mutant;
 use std::io::{self, ErrorKind, Write};
 use std::mem::ManuallyDrop;
@@ -15,12 +14,10 @@ use highwater_base::buffer::memory::install_arena;
 use highwater_port::{Service, UserSignal};
 
 use crate::addresses::{HeldAddresses, OpenSockets};
-use crate::arena::{self, CoreArena};
+use crate::arena::{self, CoreArena, FreshPages};
 use crate::blocking::{self, BlockingHandle};
-use crate::class::OpenConnections;
 use crate::config::{Deal, ReactorConfig};
 use crate::core_state::{Core, Shared};
-use crate::device::Schedule;
 use crate::file_threads::FileThreads;
 use crate::mailbox::{
     Arrival, CONTROL_COMPLETED, CONTROL_COUNTERS, CONTROL_OFFLOADED, CONTROL_OUTSIDE, CONTROL_ROOM,
@@ -101,7 +98,7 @@ struct Seed<M> {
     post: Post<Envelope<M>>,
     letterbox: Letterbox<M>,
     helpers: (BlockingHandle, Pools),
-    shared: Shared,
+    shared: (Shared, FreshPages),
     made: Sender<Result<(), String>>,
     go: Receiver<OpenSockets>,
     accepting: Sender<()>,
@@ -146,9 +143,7 @@ pub fn run<S: Service>(
         (0..config.cores).map(|_| Arc::default()).collect();
     let post = outside.iter().cloned().zip(doorbells.iter().cloned());
     let outside_post = OutsidePost::new(post.collect());
-    let open = OpenConnections::default();
-    let schedule = Arc::new(Schedule::new(config.cold_read_share_percent));
-    let held_pages = Total::default();
+    let shared = Shared::new(&config);
     let make = Arc::new(make);
     let (made, made_results) = channel();
     let (accepting, accepting_signals) = channel();
@@ -170,12 +165,7 @@ pub fn run<S: Service>(
                 outside: Arc::clone(&outside[index]),
             },
             helpers: (blocking, pools.clone()),
-            shared: Shared {
-                open: open.clone(),
-                schedule: Arc::clone(&schedule),
-                held_pages: held_pages.clone(),
-                fresh_pages: arena.fresh_pages(),
-            },
+            shared: (shared.clone(), arena.fresh_pages()),
             made: made.clone(),
             go,
             accepting: accepting.clone(),
@@ -293,6 +283,7 @@ async fn serve<S: Service>(seed: Seed<S::Message>, service: ManuallyDrop<S>, soc
     monoio::spawn(idle::run(Rc::clone(&core)));
     monoio::spawn(crate::revocations::run(Rc::clone(&core)));
     monoio::spawn(stalls::run(Rc::clone(&core)));
+    monoio::spawn(crate::splice::release_idle(Rc::clone(&core)));
     core.step(|service, now, out| service.on_start(now, out));
     // What the service wants of them is carried out when its first turn ends, behind this.
     for bound in sockets.listeners {

@@ -1,8 +1,8 @@
 //! Sends ranges of files through the page cache, without ever blocking the core on a cold page. They are
 //! what the cache could not keep or lend.
 //!
-//! A follower verifies batches itself, and gets them by sendfile. For a consumer, the sender has to read them
-//! to verify them ([`VerifiedRange`]), and then sends those very bytes.
+//! A follower verifies batches itself, and gets them by sendfile. For a consumer, the sender has to read
+//! them to verify them ([`VerifiedRange`]), and then sends those very bytes.
 //!
 //! Pages are looked for with cachestat(2) and RWF_NOWAIT, and missing ones are waited for by a read through
 //! the ring.

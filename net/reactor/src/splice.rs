@@ -3,24 +3,28 @@
 //! This is what sendfile does within the kernel, but from memory instead of a file. vmsplice(2) puts the
 //! pages into a pipe, and splice(2) moves them on to the socket. It pays only with huge pages.
 //!
-//! The kernel does not say when it is done with a page, so a spliced buffer is never written again. Its pool
-//! drops it, and the arena provides fresh pages. Until then the socket may be all that keeps a whole huge
+//! The kernel does not say when it is done with a page, so a spliced buffer is never written again. Its
+//! pool replaces it with fresh pages from the arena. The socket may then be all that keeps a whole huge
 //! page in memory, so [`HeldPages`] counts those against a limit of the node.
+
+mod held_pages;
+#[cfg(test)]
+mod tests;
 
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, IoSlice, PipeReader, PipeWriter};
-use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
+use std::os::fd::{AsRawFd, RawFd};
 use std::ptr::null_mut;
-use std::time::Duration;
 
 use highwater_base::allowance::Total;
 use highwater_base::buffer::memory::Pages;
 use highwater_base::mutants::mutant;
 use highwater_port::SendPiece;
-use socket2::SockRef;
 
+use self::held_pages::Holders;
+pub(crate) use self::held_pages::{CLOSING_SOCKETS_MAX, HeldPages, release_idle};
 use crate::arena::{FreshPages, HUGE_PAGE_BYTES};
 use crate::file_io::checked;
 
@@ -31,73 +35,6 @@ const PIECE_BYTES_MIN: usize = 64 << 10;
 /// Replacing a buffer's pages pays only for a reader that takes at least this fraction of it at once.
 const FIRST_PIECE_SHARES: usize = 8;
 const PIECES_PER_CALL_MAX: usize = PIPE_BYTES / PIECE_BYTES_MIN + 1;
-
-/// The huge pages that a connection's socket may refer to. It travels with the socket between cores.
-#[derive(Debug, Default)]
-pub(crate) struct HeldPages {
-    /// Each page's number, and the value of `spliced_bytes` at which its last byte is sent. Oldest first.
-    pages: VecDeque<(usize, u64)>,
-    spliced_bytes: u64,
-    /// The node's count, from the first splice on.
-    total: Option<Total>,
-}
-
-impl HeldPages {
-    /// Forgets the pages whose bytes the other end has acknowledged.
-    #[inline]
-    pub fn release_acknowledged(&mut self, socket: RawFd) {
-        if self.pages.is_empty() {
-            return;
-        }
-        let mut unacknowledged: libc::c_int = 0;
-        // SAFETY: the kernel writes one integer, which lives for the call.
-        if unsafe { libc::ioctl(socket, libc::TIOCOUTQ, &raw mut unacknowledged) } != 0 {
-            return;
-        }
-
-        // Copied bytes count as spliced ones here, which can only keep a page for longer.
-        let acknowledged = self.spliced_bytes.saturating_sub(unacknowledged as u64);
-        self.release(self.pages.partition_point(|it| it.1 <= acknowledged));
-    }
-
-    /// The socket is about to be closed. If it still has pages, it is reset, because the kernel would keep
-    /// them for a client that does not read.
-    pub fn release_at_close(&mut self, socket: RawFd) {
-        self.release_acknowledged(socket);
-        if !self.pages.is_empty() {
-            // SAFETY: the caller has not closed it yet.
-            let socket = unsafe { BorrowedFd::borrow_raw(socket) };
-            // It fails only for a socket that has ended, and so has no pages.
-            let _ = SockRef::from(&socket).set_linger(Some(Duration::ZERO));
-        }
-        self.release(self.pages.len());
-    }
-
-    fn release(&mut self, count: usize) {
-        self.pages.drain(..count);
-        if let Some(total) = self.total.as_ref().filter(|_| count > 0) {
-            total.subtract(count);
-        }
-    }
-
-    /// The socket has taken these bytes.
-    fn add(&mut self, bytes: &[u8], total: &Total) {
-        self.spliced_bytes += bytes.len() as u64;
-        let first = bytes.as_ptr().addr();
-        for page in first / HUGE_PAGE_BYTES..=(first + bytes.len() - 1) / HUGE_PAGE_BYTES {
-            if self.pages.pop_back_if(|last| last.0 == page).is_none() {
-                total.add(1);
-            }
-            self.pages.push_back((page, self.spliced_bytes));
-        }
-    }
-}
-
-impl Drop for HeldPages {
-    fn drop(&mut self) {
-        self.release(self.pages.len());
-    }
-}
 
 /// It is empty between two sends.
 struct Pipe {
@@ -111,9 +48,8 @@ impl Pipe {
     fn open() -> io::Result<Pipe> {
         let (reader, writer) = io::pipe()?;
         // SAFETY: no memory is involved.
-        checked(
-            unsafe { libc::fcntl(writer.as_raw_fd(), libc::F_SETPIPE_SZ, PIPE_BYTES) } as isize,
-        )?;
+        let size = unsafe { libc::fcntl(writer.as_raw_fd(), libc::F_SETPIPE_SZ, PIPE_BYTES) };
+        checked(size as isize)?;
         let null = File::options().write(true).open("/dev/null")?;
         let pipe = Pipe {
             reader,
@@ -166,6 +102,7 @@ pub(crate) struct Splicer {
     /// The [`HeldPages`] of all connections of the node, and their limit.
     held: Total,
     held_max: usize,
+    pub holders: Holders,
 }
 
 impl Splicer {
@@ -175,6 +112,7 @@ impl Splicer {
             fresh_pages,
             held,
             held_max: held_bytes_max / HUGE_PAGE_BYTES,
+            holders: Holders::default(),
         }
     }
 
@@ -230,7 +168,6 @@ impl Splicer {
         pipe.discard(filled - moved.as_ref().unwrap_or(&0));
         let bytes = or_none_sent(moved)?;
 
-        held.total.get_or_insert_with(|| self.held.clone());
         let mut rest = bytes;
         for part in &parts[..count] {
             let taken = &part[..part.len().min(rest)];
@@ -262,6 +199,3 @@ fn open_pipe() -> Option<Pipe> {
     };
     Pipe::open().inspect_err(warn).ok()
 }
-
-#[cfg(test)]
-mod tests;

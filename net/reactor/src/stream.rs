@@ -51,7 +51,7 @@ impl Stream {
             Stream::Ring(stream) => loop {
                 let result;
                 (result, buffer) = stream.read(buffer).await;
-                // A socket that has sent a file or spliced is non-blocking, and a ring may then decline to wait.
+                // sendfile and splice make a socket non-blocking, and a ring may then decline to wait.
                 if !would_block(&result) || stream.readable(false).await.is_err() {
                     return (result, buffer);
                 }

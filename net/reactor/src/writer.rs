@@ -197,8 +197,8 @@ fn send_memory<S: Service>(
     held_pages.release_acknowledged(connection.fd);
 
     // A replica's records are not committed yet, and it waits for each of them.
-    let splicer = Some(&core.splicer).filter(|_| connection.info.class == ConnectionClass::Client);
-    let is_spliced = |piece: &SendPiece| splicer.is_some_and(|it| it.takes(piece));
+    let is_client = connection.info.class == ConnectionClass::Client;
+    let is_spliced = |piece: &SendPiece| is_client && core.splicer.takes(piece);
     let bytes_max = slices::transfer_bytes_max(core, connection.info.class);
     let mut cost_bytes = 0;
     loop {
@@ -216,6 +216,7 @@ fn send_memory<S: Service>(
             None if is_spliced(front) => {
                 connection.make_non_blocking()?;
                 let sent = core.splicer.send(fd, &mut held_pages, &queue, skip)?;
+                core.splicer.holders.watch(connection, &held_pages);
                 (sent, SPLICED_PER_COPIED)
             }
             None => {

@@ -3,6 +3,7 @@ use std::net::{TcpListener, TcpStream};
 use std::rc::Rc;
 
 use highwater_base::{AlignedBuffer, BufferPool, BufferSlice};
+use socket2::SockRef;
 
 use super::*;
 
@@ -103,7 +104,7 @@ fn a_socket_that_is_closed_with_pages_is_reset() {
     let ((server, mut client), mut held) = (connection(), HeldPages::default());
     while !send(&splicer, &server, &mut held, piece(&buffer, MIB)).is_full {}
 
-    held.release_at_close(server.as_raw_fd());
+    held.reset_if_held(server.as_raw_fd());
     drop(server);
     assert_eq!(splicer.held.get(), 0);
     let end = client.read_to_end(&mut Vec::new());
