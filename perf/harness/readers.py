@@ -1,4 +1,4 @@
-"""`perf/run readers`: consumers that catch up, read cold history or follow a topic, beside Kafka."""
+"""`perf/run readers`: consumers that catch up, read cold history or follow a topic."""
 
 import contextlib
 import os
@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from kit import machine
+from kit import machine, packages
 from kit.connection import Connection
 from kit.kafka import delete_topic
 
@@ -24,7 +24,7 @@ from .windows import alternate, small_records
 HELP = """\
 Reads 1.5 GB that were just written, with one consumer and with four, and again with cold caches.
 Then 50 consumers follow a topic. Highwater alternates with a warm Apache Kafka that does not sync.
-Needs 12 GB of memory and 8 GB of disk. Missed targets do not change the exit code.
+Needs root, 12 GB of memory and 8 GB of disk. Missed targets do not change the exit code.
 
 examples:
   perf/run readers            three rounds: about five minutes
@@ -64,19 +64,18 @@ class Side:
     def topic(self) -> Iterator[str]:
         self.topics += 1
         name = f"read-{self.topics}"
-        self.bench.create_topic(self.server, name)
         self.bench.open_topic(self.server, name)
         yield name
 
         with Connection.to(self.server.address) as connection:
             delete_topic(connection, name)
 
-    def fill(self, topic: str) -> float:
+    def fill(self, topic: str, total_bytes: int) -> float:
         """Returns the CPU seconds."""
         before = self.cpu_s()
         self.bench.load("durable-load", "kafka", self.server, "--topic", topic,
                         "--batch-bytes", BATCH_BYTES, "--in-flight", 5, "--warm-up-seconds", 0,
-                        "--total-bytes", self.log_bytes, "--seconds", 600).result()
+                        "--total-bytes", total_bytes, "--seconds", 600).result()
         # Kafka's writeback must neither slow down its readers nor the other side.
         os.sync()
         return self.cpu_s() - before
@@ -95,7 +94,7 @@ class Side:
 
     def behind(self, consumers: int) -> Figures:
         with self.topic() as topic:
-            writing_s = self.fill(topic)
+            writing_s = self.fill(topic, self.log_bytes)
             gigabytes, seconds, cpu_s = self.read(topic, consumers)
         return {
             f"behind_{consumers}_rate": gigabytes / seconds,
@@ -123,6 +122,14 @@ class Side:
         gigabytes, seconds, cpu_s = self.read(topic, 1)
         return {"cold_rate": gigabytes / seconds, "cold_cpu": gigabytes / cpu_s}
 
+    def warm_up(self) -> None:
+        # Beside small records, a cache that shares the shard's CPU takes minutes to reach its size.
+        self.bench.create_topic(self.server, "first")
+        self.fill("first", self.log_bytes * 5 // 4)
+        with Connection.to(self.server.address) as connection:
+            delete_topic(connection, "first")
+        self.warm_round()
+
     def warm_round(self) -> Figures:
         return self.behind(1) | self.behind(4) | self.live()
 
@@ -132,13 +139,28 @@ def cold_rounds(bench: Bench, sides: dict[str, Side]) -> dict[str, list[Figures]
         reads = {}
         for name, side in sides.items():
             topic = stack.enter_context(side.topic())
-            side.fill(topic)
+            side.fill(topic, side.log_bytes)
             reads[name] = partial(side.cold, topic)
         return alternate("cold history", bench.rounds, reads)
 
 
+def use_unpaced_loopback() -> None:
+    """Moves this process and its later children into a network of their own.
+
+    A host may default to BBR, whose timers then take more CPU than either broker.
+    """
+    packages.require(ip="iproute2")
+    try:
+        os.unshare(os.CLONE_NEWNET)
+    except PermissionError:
+        raise CannotMeasure("a network namespace needs root") from None
+    machine.run("ip", "link", "set", "lo", "up")
+    Path("/proc/sys/net/ipv4/tcp_congestion_control").write_text("reno")
+
+
 def measure(bench: Bench, options: Namespace) -> list[Line]:
     kafka.fetch()
+    use_unpaced_loopback()
     bench.serve_where_the_disk_interrupts()
     log_bytes = 100_000_000 if options.quick else 1_500_000_000
     home = Path(f"{bench.work}/kafka")
@@ -151,10 +173,9 @@ def measure(bench: Bench, options: Namespace) -> list[Line]:
     ):
         sides = {"Kafka": Side(bench, peer, home, log_bytes),
                  "Highwater": Side(bench, broker, Path(bench.data_dir), log_bytes)}
-        # This also lets the cache reach its size, which it does only slowly beside small records.
-        for side in [*sides.values()] * (1 if options.quick else 2):
-            say("warming up")
-            side.warm_round()
+        for name, side in sides.items():
+            say(f"warming up {name}")
+            side.warm_up()
 
         warm = alternate("warm caches", bench.rounds,
                          {name: side.warm_round for name, side in sides.items()})
