@@ -239,7 +239,7 @@ def test_helper_threads_keep_off_the_cpu_of_a_shard(args, data_dir):
                 cpus = os.sched_getaffinity(int(task.name))
                 if name == "core-0":
                     assert cpus == {max(allowed)}, (name, cpus)
-                elif name == "file-io-0":
+                elif name in ("file-io-0", "bulk-io-0"):
                     assert cpus > {max(allowed)}, "they may use the spare CPUs and their shard's"
                 elif not name.startswith("iou-"):
                     assert max(allowed) not in cpus, (name, cpus)

@@ -14,7 +14,7 @@ from tail.turn_meter import MARKS, check, turn_meter
 
 pytestmark = MARKS
 CONNECTIONS, SENDING_S = 16, 0.05
-# Large requests and responses move in slices of 128 KiB.
+# Large requests and responses move in slices of 256 KiB.
 TURN_BYTES_MAX = 512 << 10
 
 
