@@ -18,6 +18,7 @@ SITUATIONS = {
 }
 PRODUCERS = {"java": "Java", "java-zstd": "Java with zstd", "librdkafka": "librdkafka"}
 BROKERS = (HIGHWATER, KAFKA, "Kafka, synced")
+READERS = ("one consumer that is behind", "four consumers that are behind", "cold history")
 FAILURES = {"killed": "is killed", "paused": "hangs", "cut off": "loses its links to other nodes"}
 LIBRARIES = (
     "async API", "polling client", "librdkafka", "librdkafka with short timeouts", "Java",
@@ -95,6 +96,14 @@ def clients() -> str:
     return pages.table(["measurement", HIGHWATER, "peer", "its result"], rows)
 
 
+def readers() -> str:
+    rows = []
+    for name in READERS:
+        theirs, ours = (number(median_in(it)) for it in row_of("readers", name)[2:4])
+        rows.append([name, ours, theirs])
+    return pages.table(["GB/s", HIGHWATER, "Kafka"], rows)
+
+
 def updated_pages() -> dict[Path, str]:
     headline = {
         "latency": latency("tail", "ext4-disk, 1 node", [HIGHWATER, "Kafka"]),
@@ -105,6 +114,7 @@ def updated_pages() -> dict[Path, str]:
     others = {
         "replicated": latency("tail-cluster", "ext4-disk, 3 nodes", [HIGHWATER]),
         "cpu": brokers("CPU seconds per GB", "CPU seconds per GB"),
+        "readers": readers(),
         "clients": clients(),
     }
     parts = {ROOT / "README.md": headline, ROOT / "docs/performance.md": headline | others}
