@@ -54,8 +54,8 @@ def measure_cold(bench):
     """Reads a log with nothing cached, against a sendfile of an equally cold file.
 
     The first reader after a start has every byte checked, by direct I/O, which caches no page. The
-    broker has no read cache, so the second is served by sendfile from the disk, and the third from
-    the page cache. The broker verifies the pages of these two before it sends them.
+    broker has no read cache, so the second is read from the disk into the page cache, and the third
+    finds it there. The broker verifies the pages of these two before it sends them.
     """
     first, second, cached = defaultdict(list), defaultdict(list), defaultdict(list)
     direct = []
@@ -90,7 +90,7 @@ def measure_cold(bench):
         *compared("", "  the same, how busy the server's core is", "%", first, "busy"),
         *compared("cold_direct_ratio", "  the same, over direct reads", "GB/s",
                   first | {"floor": direct}, "gb_per_s", (at_least, 0.8)),
-        *compared("", "  again, by sendfile and cold", "GB/s", second, "gb_per_s"),
+        *compared("", "  again, through a cold page cache", "GB/s", second, "gb_per_s"),
         *compared("", "  the same, how busy the server's core is", "%", second, "busy"),
         *compared("", "  again, pages cached", "GB/s", cached, "gb_per_s"),
         *compared("", "  the same, CPU for a GB", "ms", cached, "cpu_ms"),
