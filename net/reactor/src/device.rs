@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gate::BulkGate;
-pub(crate) use gate::Slice;
+pub(crate) use gate::{LINES, Slice, line_of};
 use latency::Latencies;
 pub(crate) use schedule::Schedule;
 

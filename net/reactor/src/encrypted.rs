@@ -16,6 +16,7 @@ use highwater_tls::{ENCRYPTED_BYTES_MAX, PLAINTEXT_BYTES_MAX, Session};
 
 use crate::config::ReactorConfig;
 use crate::connection::Connection;
+use crate::socket::send;
 use crate::stream::Stream;
 
 /// A connection's buffer for ciphertext varies between these sizes with its traffic.
@@ -28,30 +29,6 @@ const DIRECT_BYTES_MIN: usize = 32 * 1024;
 thread_local! {
     static PLAINTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; PLAINTEXT_BYTES_MAX]);
     static CIPHERTEXT: RefCell<Vec<u8>> = RefCell::new(vec![0; ENCRYPTED_BYTES_MAX]);
-}
-
-/// Returns how much the socket took without waiting.
-fn send(fd: RawFd, bytes: &[u8]) -> io::Result<usize> {
-    // SAFETY: the bytes live for the call, and the kernel only reads them.
-    let sent = unsafe {
-        libc::send(
-            fd,
-            bytes.as_ptr().cast(),
-            bytes.len(),
-            libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL,
-        )
-    };
-    match usize::try_from(sent).map_err(|_| io::Error::last_os_error()) {
-        Err(error)
-            if matches!(
-                error.kind(),
-                io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
-            ) =>
-        {
-            Ok(0)
-        }
-        result => result,
-    }
 }
 
 /// Sends ciphertext that is left over, and returns whether that was all.

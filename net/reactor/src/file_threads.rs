@@ -18,15 +18,13 @@ use std::time::Duration;
 use highwater_base::CoreId;
 
 use crate::mailbox::Doorbell;
-use crate::pinning::run_on;
+use crate::pinning::spawn_io_thread;
 use crate::readiness::BellReader;
 use crate::signal::Signal;
 use crate::topology::Cpu;
 
 /// Of one core. Further calls wait.
 const THREADS_MAX: usize = 64;
-/// A thread only makes system calls.
-const STACK_BYTES: usize = 128 << 10;
 
 type Call<'a> = &'a mut (dyn FnMut() + Send);
 
@@ -202,10 +200,8 @@ impl Drop for RunningCall<'_> {
 impl Shared {
     fn add_thread(self: &Arc<Shared>, number: usize) -> io::Result<()> {
         let shared = Arc::clone(self);
-        let builder = thread::Builder::new()
-            .name(format!("file-io-{}", self.core))
-            .stack_size(STACK_BYTES);
-        let started = builder.spawn(move || shared.serve(number))?;
+        let name = format!("file-io-{}", self.core);
+        let started = spawn_io_thread(name, self.cpus.clone(), move || shared.serve(number))?;
 
         self.helpers[number]
             .thread
@@ -215,9 +211,6 @@ impl Shared {
     }
 
     fn serve(self: &Arc<Shared>, number: usize) {
-        // If that is forbidden, the core has already reported it.
-        let _ = run_on(&self.cpus);
-
         let (own, next) = (&self.helpers[number], self.helpers.get(number + 1));
         while !self.is_closed.load(Ordering::Acquire) {
             let call = own.call.load(Ordering::Acquire);

@@ -92,6 +92,7 @@ mod send_budget;
 mod send_file;
 mod signal;
 mod slices;
+mod socket;
 mod splice;
 mod stable_write;
 mod stalls;

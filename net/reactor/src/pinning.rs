@@ -1,6 +1,7 @@
 //! Applies a [`CpuPlan`]: pins each shard to its CPU, and keeps other threads off those CPUs.
 
 use std::io;
+use std::thread::{self, JoinHandle};
 
 use crate::config::ReactorConfig;
 use crate::topology::{Cpu, CpuPlan};
@@ -37,6 +38,22 @@ fn ids(cpus: &[Cpu]) -> Vec<usize> {
 /// The process may use none of them.
 pub fn run_on(cpus: &[Cpu]) -> io::Result<()> {
     set_affinity(0, &ids(cpus))
+}
+
+/// Starts a thread that only makes system calls for a shard, on these CPUs.
+pub(crate) fn spawn_io_thread(
+    name: String,
+    cpus: Vec<Cpu>,
+    work: impl FnOnce() + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    const STACK_BYTES: usize = 128 << 10;
+
+    let builder = thread::Builder::new().name(name).stack_size(STACK_BYTES);
+    builder.spawn(move || {
+        // If that is forbidden, the shard has already reported it.
+        let _ = run_on(&cpus);
+        work();
+    })
 }
 
 /// Pins the calling thread to the CPU of a shard.

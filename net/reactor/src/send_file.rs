@@ -33,7 +33,7 @@ use crate::device::Device;
 use crate::file_io::checked;
 use crate::file_turns::{FileTurns, Turn};
 use crate::signal::{Signal, yield_now};
-use crate::splice::or_none_sent;
+use crate::socket::{self, or_none_sent};
 use crate::verified_range::VerifiedRange;
 use crate::{encrypted, file_io, readiness};
 
@@ -86,14 +86,10 @@ pub(crate) struct Socket<'a> {
 impl Socket<'_> {
     /// Returns how many bytes were taken.
     fn send(self, bytes: &[u8]) -> io::Result<usize> {
-        if let Some(session) = self.tls.borrow_mut().as_mut() {
-            return encrypted::send_bytes(self.fd, session, bytes);
+        match self.tls.borrow_mut().as_mut() {
+            Some(session) => encrypted::send_bytes(self.fd, session, bytes),
+            None => socket::send(self.fd, bytes),
         }
-        let (start, len) = (bytes.as_ptr().cast(), bytes.len());
-        // SAFETY: the bytes live for the call.
-        or_none_sent(checked(unsafe {
-            libc::send(self.fd, start, len, libc::MSG_NOSIGNAL)
-        }))
     }
 
     /// The same for cached pages of a file, without TLS.

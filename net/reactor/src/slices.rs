@@ -112,17 +112,22 @@ pub(crate) async fn wait<S: Service>(core: &Core<S>, own: &Rc<Signal>) {
     }
 }
 
+fn limits_transfers<S: Service>(core: &Core<S>, class: ConnectionClass) -> bool {
+    class == ConnectionClass::Client && core.device.has_small_appends(core.last_activity_ns.get())
+}
+
 /// The most that one call on a socket of this class may transfer.
 pub(crate) fn transfer_bytes_max<S: Service>(core: &Core<S>, class: ConnectionClass) -> usize {
-    let is_limited = class == ConnectionClass::Client
-        && core.device.has_small_appends(core.last_activity_ns.get());
-    if is_limited { SLICE_BYTES } else { usize::MAX }
+    match limits_transfers(core, class) {
+        true => SLICE_BYTES,
+        false => usize::MAX,
+    }
 }
 
 /// Whether so many bytes are transferred in slices. Many connections would otherwise copy megabytes in
 /// one turn.
 pub(crate) fn is_bulk<S: Service>(core: &Core<S>, class: ConnectionClass, bytes: usize) -> bool {
-    bytes >= BULK_BYTES_MIN && transfer_bytes_max(core, class) == SLICE_BYTES
+    bytes >= BULK_BYTES_MIN && limits_transfers(core, class)
 }
 
 /// [`wait`] for one call on a socket. It takes a whole slice, because the kernel may do its work later.

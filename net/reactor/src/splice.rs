@@ -27,6 +27,7 @@ use self::held_pages::Holders;
 pub(crate) use self::held_pages::{CLOSING_SOCKETS_MAX, HeldPages, release_idle};
 use crate::arena::{FreshPages, HUGE_PAGE_BYTES};
 use crate::file_io::checked;
+use crate::socket::{Sent, or_none_sent};
 
 /// The size of the pipe, and so the most that one call sends.
 const PIPE_BYTES: usize = 1 << 20;
@@ -84,14 +85,6 @@ impl Pipe {
             len -= discarded.expect("/dev/null takes all that a pipe has");
         }
     }
-}
-
-/// What a socket has done with the bytes of one call.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Sent {
-    pub bytes: usize,
-    /// It has not taken all of them.
-    pub is_full: bool,
 }
 
 /// A core's means to splice.
@@ -180,15 +173,6 @@ impl Splicer {
             bytes,
             is_full: bytes < filled,
         })
-    }
-}
-
-/// A socket without room has taken no bytes.
-pub(crate) fn or_none_sent(sent: io::Result<usize>) -> io::Result<usize> {
-    use io::ErrorKind::{Interrupted, WouldBlock};
-    match sent {
-        Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => Ok(0),
-        sent => sent,
     }
 }
 

@@ -23,7 +23,7 @@ use crate::file_table::Usage;
 use crate::send_file::{self, Socket};
 use crate::signal::Signal;
 use crate::slices::SLICE_BYTES;
-use crate::splice::{Sent, or_none_sent};
+use crate::socket::{Sent, or_none_sent};
 use crate::stream::View;
 use crate::{encrypted, opening, readiness, slices};
 

@@ -13,13 +13,10 @@ use rtrb::{Consumer, Producer, RingBuffer};
 use super::thread::{Job, Outcome, Writer};
 use crate::device::Schedule;
 use crate::mailbox::Doorbell;
-use crate::pinning::run_on;
+use crate::pinning::spawn_io_thread;
 use crate::readiness::BellReader;
 use crate::signal::Signal;
 use crate::topology::Cpu;
-
-/// The thread only makes system calls.
-const STACK_BYTES: usize = 128 << 10;
 
 /// Where a task waits for its write.
 #[derive(Default)]
@@ -62,14 +59,7 @@ impl BulkWriter {
 
         let bells = (Arc::clone(&thread_bell), core_bell);
         let thread = Writer::new(jobs_end, outcomes_end, bells, schedule)?;
-        std::thread::Builder::new()
-            .name(format!("bulk-io-{core}"))
-            .stack_size(STACK_BYTES)
-            .spawn(move || {
-                // If that is forbidden, the core has already reported it.
-                let _ = run_on(&cpus);
-                thread.run();
-            })?;
+        spawn_io_thread(format!("bulk-io-{core}"), cpus, move || thread.run())?;
 
         let writer = Rc::new(BulkWriter {
             jobs: RefCell::new(jobs),

@@ -13,15 +13,13 @@ use io_uring::{IoUring, opcode, squeue};
 use rtrb::{Consumer, Producer};
 
 use super::BulkWrite;
-use crate::device::{Schedule, Slice};
+use crate::device::{LINES, Schedule, Slice, line_of};
 use crate::mailbox::Doorbell;
 
 /// Rings count as locked memory, so this one is small. The kernel keeps the completions that do not fit.
 const RING_ENTRIES: u32 = 32;
 /// The `user_data` of the read of the thread's bell. All others are slots.
 const BELL: u64 = u64::MAX;
-/// The classes that wait for the window, in the order in which they get it.
-const CLASSES: [WriteClass; 2] = [WriteClass::Pressing, WriteClass::Bulk];
 
 pub(super) struct Job {
     pub fd: RawFd,
@@ -67,7 +65,7 @@ pub(super) struct Writer {
     core_bell: Doorbell,
     schedule: Arc<Schedule>,
     slots: Box<[Option<Progress>]>,
-    /// For each of [`CLASSES`], the slots that wait for the window.
+    /// For each of [`LINES`], the slots that wait for the window.
     waiting: [VecDeque<usize>; 2],
     has_outcomes: bool,
 }
@@ -90,7 +88,7 @@ impl Writer {
             core_bell,
             schedule,
             slots: (0..count).map(|_| None).collect(),
-            waiting: CLASSES.map(|_| VecDeque::with_capacity(count)),
+            waiting: LINES.map(|_| VecDeque::with_capacity(count)),
             has_outcomes: false,
         })
     }
@@ -180,7 +178,7 @@ impl Writer {
             }
             _ if rest == 0 => self.finish(slot, Ok(())),
             None => self.write(slot, rest),
-            Some(class) => self.waiting[usize::from(class != CLASSES[0])].push_back(slot),
+            Some(class) => self.waiting[line_of(class)].push_back(slot),
         }
     }
 
@@ -188,7 +186,7 @@ impl Writer {
     fn pass_window(&mut self, waker: &Waker) {
         let mut has_room = true;
         while std::mem::take(&mut has_room) {
-            for (line, class) in CLASSES.into_iter().enumerate() {
+            for (line, class) in LINES.into_iter().enumerate() {
                 let Some(&slot) = self.waiting[line].front() else {
                     continue;
                 };

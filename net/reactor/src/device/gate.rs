@@ -16,6 +16,14 @@ use crate::clock::monotonic_ns;
 const LIMITED_NS: u64 = 2_000_000_000;
 const POISONED: &str = "a panic ends the process";
 
+/// The class of each line, in the order in which the lines get the window.
+pub(crate) const LINES: [WriteClass; 2] = [WriteClass::Pressing, WriteClass::Bulk];
+
+/// The index into [`LINES`] at which a write waits.
+pub(crate) fn line_of(class: WriteClass) -> usize {
+    usize::from(class != WriteClass::Pressing)
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct BulkGate {
     limited_until_ns: AtomicU64,
@@ -65,7 +73,7 @@ impl BulkGate {
     /// class whenever it is woken.
     pub fn try_begin(&self, class: WriteClass, wanted: usize, thread: &Waker) -> Option<Slice> {
         let State { window, lines } = &mut *self.state.lock().expect(POISONED);
-        let line = &mut lines[usize::from(class != WriteClass::Pressing)];
+        let line = &mut lines[line_of(class)];
         let is_own = |it: &Waker| it.data() == thread.data();
 
         if line.front().is_none_or(is_own)
