@@ -195,7 +195,8 @@ async function regexSubscription(broker) {
   await broker.create('regex-b')
   // Three times its metadata's age: nothing looks at the expression any more.
   await sleep(3000)
-  equal(member.owned, [`${first}/0`], 'owned after a matching topic was created')
+  // The member owns nothing during a rebalance, which a change of its coordinator may cause.
+  await shared(first, 1, member)
   await member.close()
   throw new Skip('matched once, others are not: shown; kafkajs resolves an expression when it ' +
     'subscribes and never again (src/consumer/index.js)')
