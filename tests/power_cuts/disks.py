@@ -23,7 +23,8 @@ MAKE = {
     "xfs-reflink": "mkfs.xfs -q -f -K -m reflink=1",
     "btrfs": "mkfs.btrfs -q -f -K",
 }
-OPTIONS = {"ext4-journal": "data=journal"}
+# Another test's new mount namespace keeps the last cut mounted, and all cuts have the same UUID.
+OPTIONS = {"ext4-journal": "data=journal", "xfs": "nouuid", "xfs-reflink": "nouuid"}
 # struct fscrypt_add_key_arg, fscrypt_policy_v2
 ADD_ENCRYPTION_KEY, SET_ENCRYPTION_POLICY = 0xC0506617, 0x800C6613
 KEY = bytes(range(64))
