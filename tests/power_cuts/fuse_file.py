@@ -46,6 +46,10 @@ class FuseFile:
             if self.device in ready and not self._take():
                 return
 
+    def finish_read(self, done):
+        """Reads take no time, unless a subclass delays them."""
+        done()
+
     def _take(self):
         """Handles one request; false when there will be no more."""
         try:
@@ -59,7 +63,8 @@ class FuseFile:
         _, opcode, unique, node, *_ = HEAD.unpack_from(request)
         if opcode == READ:
             offset, size = struct.unpack_from("<QI", request, HEAD.size + 8)
-            self._answer(unique, self.drive.read(offset, size))
+            data = self.drive.read(offset, size)
+            self.finish_read(lambda: self._answer(unique, data))
         elif opcode == WRITE:
             offset, size = struct.unpack_from("<QI", request, HEAD.size + 8)
             data = request[HEAD.size + 40 : HEAD.size + 40 + size]

@@ -39,6 +39,7 @@ class Controls(ctypes.Structure):
 
     _fields_ = (
         ("delay_s", ctypes.c_double),
+        ("read_delay_s", ctypes.c_double),
         ("bytes_per_s", ctypes.c_double),
         # The most that any write has found in the queue.
         ("bytes_ahead_max", ctypes.c_double),
@@ -46,7 +47,7 @@ class Controls(ctypes.Structure):
 
 
 class SlowDrive:
-    """The drive of a `FuseFile`. Reads take no time."""
+    """The drive of a `SlowFile`. Reads run in parallel, and hold up no write."""
 
     def __init__(self, image: int, controls: Controls) -> None:
         self.image, self.controls, self.bytes = image, controls, DRIVE_BYTES
@@ -63,16 +64,24 @@ class SlowDrive:
         if rate := controls.bytes_per_s:
             controls.bytes_ahead_max = max(controls.bytes_ahead_max, (self.free_at - at) * rate)
             at = self.free_at = max(self.free_at, at) + len(data) / rate
-        heapq.heappush(self.due, (at + controls.delay_s, next(self.numbers), done))
+        self.finish_at(at + controls.delay_s, done)
+
+    def finish_at(self, at: float, done: Callable[[], None]) -> None:
+        heapq.heappush(self.due, (at, next(self.numbers), done))
 
     def flush(self, done: Callable[[], None]) -> None:
         done()
 
     def finish_due(self) -> float | None:
-        """Returns the seconds until the next write ends."""
+        """Returns the seconds until the next request ends."""
         while self.due and self.due[0][0] <= time.monotonic():
             heapq.heappop(self.due)[-1]()
         return max(0, self.due[0][0] - time.monotonic()) if self.due else None
+
+
+class SlowFile(FuseFile):
+    def finish_read(self, done: Callable[[], None]) -> None:
+        self.drive.finish_at(time.monotonic() + self.drive.controls.read_delay_s, done)
 
 
 def wake_on_time() -> None:
@@ -114,7 +123,7 @@ def slow_volume(directory: Path, filesystem: str) -> Iterator[tuple[Path, Contro
         os.ftruncate(image, DRIVE_BYTES)
         run(*MAKE[filesystem].split(), f"/proc/{os.getpid()}/fd/{image}")
 
-        file = FuseFile(SlowDrive(image, controls), drive, is_parallel=True)
+        file = SlowFile(SlowDrive(image, controls), drive, is_parallel=True)
         server = processes.Process(target=_serve, args=(file,), daemon=True)
         server.start()
         os.close(file.device)
