@@ -2,11 +2,35 @@
 
 use crate::position::Position;
 use std::ops::Range;
+use std::time::Duration;
 
 use highwater_client::ClientError;
 use highwater_client::calls::{ListOffsets, ListStableOffsets, OffsetSpec};
 use highwater_client::driver::on_tokio::Client;
 use highwater_client::group::TopicPartition;
+use tokio::time::{Instant, sleep};
+
+/// How long a command waits for a partition to get a leader.
+const ELECTION_WAIT: Duration = Duration::from_secs(5);
+const ASK_EVERY: Duration = Duration::from_millis(100);
+
+/// Repeats a question about a topic while one of its partitions has no leader, as after a node has failed.
+async fn despite_election<T>(
+    client: &Client,
+    topic: &str,
+    ask: impl AsyncFn() -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let deadline = Instant::now() + ELECTION_WAIT;
+    loop {
+        match ask().await {
+            Err(ClientError::NoLeader { .. }) if Instant::now() < deadline => {
+                sleep(ASK_EVERY).await;
+                client.refresh(Some(vec![topic.to_owned()])).await?;
+            }
+            answer => return answer,
+        }
+    }
+}
 
 /// These partitions of a topic, which exist, in order and once each; all of them where none is named.
 pub async fn chosen_partitions(
@@ -30,6 +54,16 @@ pub async fn chosen_partitions(
 /// An offset for each of these partitions, in their order. Where no record is as late as a time, it is
 /// the end.
 pub async fn all_offsets(
+    client: &Client,
+    topic: &str,
+    partitions: &[i32],
+    spec: OffsetSpec,
+) -> Result<Vec<i64>, ClientError> {
+    let ask = async || offsets_at_leaders(client, topic, partitions, spec).await;
+    despite_election(client, topic, ask).await
+}
+
+async fn offsets_at_leaders(
     client: &Client,
     topic: &str,
     partitions: &[i32],
@@ -81,7 +115,8 @@ pub async fn last_stable_offset(
         partitions: vec![at.partition],
         spec: OffsetSpec::End,
     });
-    let mut found = client.call_leader(&at.topic, at.partition, &call).await?;
+    let ask = async || client.call_leader(&at.topic, at.partition, &call).await;
+    let mut found = despite_election(client, &at.topic, ask).await?;
     Ok(found.pop().and_then(|it| it.offset.ok().flatten()))
 }
 
